@@ -19,15 +19,26 @@ fn main() -> ExitCode {
     let mut arguments = Arguments::from_args();
     // Each suite runs many members, and needs the whole machine.
     arguments.test_threads = Some(1);
-    let trial = |suite| Trial::test(suite, move || quick(suite));
-    libtest_mimic::run(&arguments, SUITES.map(trial).into()).exit_code()
+    let trial = |suite| Trial::test(suite, move || quick(suite, &[]));
+    let mut trials = Vec::from(SUITES.map(trial));
+    // `scale` leaves these out by default, because they need root.
+    trials.extend([
+        Trial::test("stall", || quick("scale", &["--phases=stall"])),
+        Trial::test("udp-loss", || {
+            quick(
+                "scale",
+                &["--phases=udp-loss", "--aggregator-millicores=500"],
+            )
+        }),
+    ]);
+    libtest_mimic::run(&arguments, trials).exit_code()
 }
 
 /// Checks that the suite runs to completion, marks every dead node, and marks no live one.
-fn quick(suite: &str) -> Result<(), Failed> {
+fn quick(suite: &str, flags: &[&str]) -> Result<(), Failed> {
     let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{suite}.json"));
     let report = path.to_str().expect("cargo's folders have readable names");
-    let table = harness(&[suite, "--quick", "--json", report])?;
+    let table = harness(&[&[suite, "--quick", "--json", report], flags].concat())?;
     if !table.contains("A quick run is only a smoke test") {
         return Err(format!("no table of figures:\n{table}").into());
     }

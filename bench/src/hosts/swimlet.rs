@@ -27,6 +27,7 @@ pub(super) async fn run(
         noting: true,
         server: Server::default(),
         threads: MEMBERS,
+        threads_per_core: 1,
         tempo: Tempo::of_machine(),
     })
     .await?;

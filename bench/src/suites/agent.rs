@@ -108,6 +108,7 @@ async fn measure(
         noting: false,
         server: Server::default(),
         threads: MEMBERS,
+        threads_per_core: 1,
         tempo,
     })
     .await?;

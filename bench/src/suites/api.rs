@@ -188,6 +188,7 @@ impl Stage {
             },
             noting: false,
             threads: MEMBERS,
+            threads_per_core: 1,
             tempo,
         };
         let span = Span::begin(tempo);

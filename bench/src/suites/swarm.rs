@@ -151,6 +151,7 @@ async fn measure(
         server: Server::default(),
         noting: false,
         threads: MEMBERS,
+        threads_per_core: 1,
         tempo,
     };
     let mut run = Run::new(Swarm::start(plan).await?, phases, progress);
@@ -407,11 +408,16 @@ impl<'a> Run<'a> {
         self.swarm
             .boot(victims, |begun| self.progress.reached(begun))
             .await?;
+        self.note_booted(victims);
+        Ok(())
+    }
+
+    /// Records that these crashed nodes run again.
+    pub(super) fn note_booted(&mut self, victims: &[usize]) {
         for victim in victims {
             self.dead.remove(victim);
             self.back.insert(*victim, self.swarm.tempo().elapsed());
         }
-        Ok(())
     }
 
     /// Crashes these nodes at once, waits until they are marked, and boots them again.

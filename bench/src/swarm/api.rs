@@ -329,8 +329,11 @@ async fn watch(
             }
         };
         let name = node.name_any();
-        let conditions = node.status.and_then(|status| status.conditions);
-        let mut conditions = conditions.into_iter().flatten();
+        let status = node.status.unwrap_or_default();
+        let is_asked = status
+            .node_info
+            .is_some_and(|info| !info.kube_proxy_version.is_empty());
+        let mut conditions = status.conditions.into_iter().flatten();
         let Some(ready) = conditions.find(|condition| condition.type_ == "Ready") else {
             continue;
         };
@@ -338,7 +341,7 @@ async fn watch(
             continue;
         };
         if let Some(kubelets) = &kubelets {
-            kubelets.observe(index, ready.status != "True");
+            kubelets.observe(index, ready.status != "True", is_asked);
         }
         let before = known.insert(index, ready.status.clone());
         if before.is_none_or(|before| before == ready.status) {

@@ -5,6 +5,7 @@
 
 mod objects;
 mod port;
+mod volumes;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -30,6 +31,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{node_name, zone_of};
 use port::Port;
+pub(crate) use volumes::Volumes;
 
 const PODS: &str = "/api/v1/namespaces/swimlet-system/pods";
 const TOKENS: &str = "/api/v1/namespaces/swimlet-system/serviceaccounts/swimlet-agent/token";
@@ -63,8 +65,8 @@ pub(crate) struct Kubelets {
     folder: PathBuf,
     /// The port on which all kubelets serve.
     pub(super) port: u16,
-    /// The speed of the agents' self-checks and their reports.
-    report_tempo: &'static Tempo,
+    /// The speed of the agents' self-checks and their reports, if their clocks can slow down.
+    report_tempo: Option<&'static Tempo>,
     /// While nodes join, the kubelets repeat no review and skip status reports, which leaves that CPU to the joins.
     is_starting: AtomicBool,
     /// By node index; empty until the node joins.
@@ -77,6 +79,8 @@ struct Kubelet {
     /// The Lease as last stored.
     lease: Mutex<Value>,
     is_marked: AtomicBool,
+    /// Whether the Node carries a heartbeat request.
+    is_asked: AtomicBool,
 }
 
 /// What a kubelet does periodically.
@@ -84,7 +88,7 @@ struct Kubelet {
 enum Duty {
     RenewLease(Duration),
     ReportStatus,
-    RevertMark,
+    CheckStatus,
 }
 
 impl Rest {
@@ -146,6 +150,8 @@ impl Kubelets {
     pub(crate) async fn new(
         cluster: &ControlPlane,
         nodes: usize,
+        volumes: &Volumes,
+        agents: &'static Tempo,
     ) -> Result<(Arc<Self>, BoxFuture<'static, ()>)> {
         let admin = Rest::new(cluster, &User::Admin).await?;
         let listener = port::listen_for_all()?;
@@ -153,30 +159,32 @@ impl Kubelets {
             daemon_set: admin.get(AGENTS).await?.parse()?,
             admin,
             reviewer: Rest::new(cluster, &User::node(&node_name(0))).await?,
-            folder: cluster.folder().join("agents"),
+            folder: volumes.folder.clone(),
             port: listener.local_addr()?.port(),
-            report_tempo: Tempo::new(1.0),
+            report_tempo: (!agents.is_fixed()).then(|| Tempo::new(1.0)),
             is_starting: AtomicBool::new(true),
             nodes: (0..nodes).map(|_| OnceLock::new()).collect(),
         });
-        std::fs::create_dir(&kubelets.folder)?;
-        Ok((kubelets.clone(), kubelets.run(listener).boxed()))
+        Ok((kubelets.clone(), kubelets.run(listener, agents).boxed()))
     }
 
-    async fn run(self: Arc<Self>, listener: TcpListener) {
+    async fn run(self: Arc<Self>, listener: TcpListener, agents: &Tempo) {
         tokio::join!(
             port::serve(self.clone(), listener),
+            self.pace_reports(agents),
             self.renew_leases(DAY),
             self.repeat(STATUS_REPORT, Duty::ReportStatus),
-            self.repeat(STATUS_CHECK, Duty::RevertMark),
+            self.repeat(STATUS_CHECK, Duty::CheckStatus),
         );
     }
 
-    /// Slows the agents' reports along with their other clocks, as far as the aggregators tolerate. Never returns.
-    pub(crate) async fn pace_reports(self: Arc<Self>, agents: &Tempo) {
+    /// Slows the agents' reports along with their other clocks, as far as the aggregators tolerate.
+    async fn pace_reports(&self, agents: &Tempo) {
+        let Some(reports) = self.report_tempo else {
+            return;
+        };
         loop {
-            self.report_tempo
-                .change(agents.slower().min(REPORT_SLOWDOWN_MAX));
+            reports.change(agents.slower().min(REPORT_SLOWDOWN_MAX));
             sleep(TEMPO_POLL_INTERVAL).await;
         }
     }
@@ -210,9 +218,10 @@ impl Kubelets {
     }
 
     /// Takes the place of a kubelet's watch of its own Node.
-    pub(super) fn observe(&self, index: usize, is_marked: bool) {
+    pub(super) fn observe(&self, index: usize, is_marked: bool, is_asked: bool) {
         if let Ok(kubelet) = self.get(index) {
             kubelet.is_marked.store(is_marked, Relaxed);
+            kubelet.is_asked.store(is_asked, Relaxed);
         }
     }
 
@@ -224,6 +233,7 @@ impl Kubelets {
             name: name.clone(),
             lease: Mutex::default(),
             is_marked: AtomicBool::new(false),
+            is_asked: AtomicBool::new(false),
         };
         // The aggregators check the port as soon as they see the Node.
         let mut lease = self.nodes[index].get_or_init(|| kubelet).lease.lock().await;
@@ -256,10 +266,11 @@ impl Kubelets {
     pub(super) async fn configure(&self, mut agent: Spec) -> Result<Spec> {
         let member = &mut agent.member;
         let volumes = self.folder.join(member.identity.name.as_str());
-        agent.checks = agent
-            .checks
-            .with_proof_token(Some(volumes.join("proof")))
-            .with_clock(Clock::among(self.report_tempo));
+        agent.checks = agent.checks.with_proof_token(Some(volumes.join("proof")));
+        if let Some(tempo) = self.report_tempo {
+            agent.checks = agent.checks.with_clock(Clock::among(tempo));
+        }
+        member.state_dir = Some(volumes.clone());
         let files = EnrolmentFiles {
             token: volumes.join("token"),
             authorities: self.ca_file(),
@@ -289,7 +300,7 @@ impl Kubelets {
     pub(super) async fn boot(&self, index: usize) -> Result<()> {
         self.get(index)?.port.reopen().await;
         self.perform(index, Duty::RenewLease(DAY)).await?;
-        self.perform(index, Duty::RevertMark).await
+        self.perform(index, Duty::CheckStatus).await
     }
 
     fn get(&self, index: usize) -> Result<&Kubelet> {
@@ -335,20 +346,18 @@ impl Kubelets {
                     .await?
                     .parse()?;
             }
-            Duty::ReportStatus | Duty::RevertMark if kubelet.is_marked.load(Relaxed) => {
-                let conditions = objects::conditions(Some(Time(Timestamp::now())));
-                self.admin
-                    .patch_status(&node, json!({ "conditions": conditions }))
-                    .await?;
+            Duty::ReportStatus | Duty::CheckStatus if kubelet.is_marked.load(Relaxed) => {
+                let status = objects::report(Some(Time(Timestamp::now())));
+                self.admin.patch_status(&node, status).await?;
                 self.report_pod(index).await?;
             }
             Duty::ReportStatus if self.is_starting.load(Relaxed) => {}
-            Duty::ReportStatus => {
+            Duty::CheckStatus if !kubelet.is_asked.load(Relaxed) => {}
+            Duty::ReportStatus | Duty::CheckStatus => {
                 self.admin
-                    .patch_status(&node, json!({ "conditions": objects::conditions(None) }))
+                    .patch_status(&node, objects::report(None))
                     .await?;
             }
-            Duty::RevertMark => {}
         }
         Ok(())
     }

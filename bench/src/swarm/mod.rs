@@ -10,9 +10,10 @@ mod judges;
 mod kubelets;
 mod node;
 mod pace;
+mod restarts;
 mod waves;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -29,7 +30,7 @@ use tokio_util::sync::CancellationToken;
 
 use apart::Apart;
 use api::ApiSide;
-use node::Node;
+use node::{Node, chosen};
 use pace::Pace;
 use swimlet_aggregator::{self as aggregator, Aggregator};
 use swimlet_demo::loopback::{AGGREGATORS, Loopback, Place};
@@ -41,7 +42,7 @@ use swimlet_process::os::{descriptor_limit, raise_descriptor_limit};
 
 pub(crate) use api::{Change, Server};
 pub(crate) use judges::Judges;
-pub(crate) use kubelets::{Kubelets, Rest};
+pub(crate) use kubelets::{Kubelets, Rest, Volumes};
 pub(crate) use swimlet_telemetry::Tempo;
 
 /// The zones, which are assigned to nodes round-robin.
@@ -69,6 +70,8 @@ pub(crate) struct Plan {
     pub(crate) server: Server,
     /// The name of the threads that run the aggregators.
     pub(crate) threads: &'static str,
+    /// The number of threads that run the agents, for each core.
+    pub(crate) threads_per_core: usize,
     /// Whether to record membership changes for [`Swarm::held`].
     pub(crate) noting: bool,
     /// The speed of the members' clocks. Slower clocks let a machine run more members than its CPUs otherwise
@@ -96,7 +99,7 @@ pub(crate) struct Swarm {
 struct Builder {
     hosts: Loopback,
     shared: Shared,
-    /// One thread per CPU. The agents are distributed among them.
+    /// The threads among which the agents are distributed.
     lanes: Vec<Apart>,
 }
 
@@ -131,6 +134,8 @@ pub(crate) struct Mesh {
     pub(crate) links: u64,
     /// Probes sent since the members' starts.
     pub(crate) probes: u64,
+    /// Probes that were answered.
+    pub(crate) acks: u64,
     /// Probes that went unanswered.
     pub(crate) misses: u64,
     /// The total traffic of all transports since they started.
@@ -167,6 +172,7 @@ impl Swarm {
             beside,
             server,
             threads,
+            threads_per_core,
             noting,
             tempo,
         } = plan;
@@ -195,7 +201,7 @@ impl Swarm {
             .collect::<anyhow::Result<Vec<_>>>()?;
         let numbers = keys.iter().enumerate().map(|(index, key)| (*key, index));
         let numbers = numbers.collect();
-        let lanes = (0..processors()).map(|_| Apart::as_agent(threads));
+        let lanes = (0..processors() * threads_per_core).map(|_| Apart::as_agent(threads));
         let builder = Builder {
             lanes: lanes.collect::<std::io::Result<_>>()?,
             hosts,
@@ -406,6 +412,7 @@ impl Swarm {
             mesh.alive_min = mesh.alive_min.min(alive);
             mesh.links += stats.links;
             mesh.probes += stats.probes;
+            mesh.acks += stats.acks;
             mesh.misses += stats.misses;
         }
         mesh
@@ -530,13 +537,6 @@ impl Builder {
             ..Tasks::new(CancellationToken::new())
         }
     }
-}
-
-/// Returns the nodes with these indexes, in index order.
-fn chosen<'a>(nodes: &'a mut [Node], indexes: &[usize]) -> impl Iterator<Item = &'a mut Node> {
-    let indexes: HashSet<usize> = indexes.iter().copied().collect();
-    let nodes = nodes.iter_mut().enumerate();
-    nodes.filter_map(move |(index, node)| indexes.contains(&index).then_some(node))
 }
 
 /// Returns how many file descriptors remain free with `nodes` nodes while one zone is down. Fails if that is less

@@ -1,5 +1,6 @@
 //! One node of a swarm: its kubelet and agent, which can crash and restart.
 
+use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -150,21 +151,37 @@ impl Node {
     /// Simulates a power loss.
     pub(super) async fn crash(&mut self) -> anyhow::Result<()> {
         self.fall_silent();
+        self.crash_agent().await;
+        self.kubelet.crash().await
+    }
+
+    /// Ends the agent without notice to its peers, and closes its port.
+    pub(super) async fn kill_agent(&mut self) -> anyhow::Result<()> {
+        self.crash_agent().await;
+        self.stop().await
+    }
+
+    async fn crash_agent(&mut self) {
         if let Agent::Runs(running) = std::mem::replace(&mut self.agent, Agent::Gone) {
+            running.transport.fall_silent();
             running.tasks.end().await;
             running.transport.die();
             self.agent = Agent::Dead(running.transport);
         }
-        self.kubelet.crash().await
+    }
+
+    /// Boots after a crash, and waits for the agent's links.
+    pub(super) async fn boot(&mut self) -> anyhow::Result<()> {
+        self.power_on().await?;
+        self.wait_for_links().await;
+        Ok(())
     }
 
     /// Boots after a crash.
-    pub(super) async fn boot(&mut self) -> anyhow::Result<()> {
+    pub(super) async fn power_on(&mut self) -> anyhow::Result<()> {
         self.kubelet.boot().await?;
-        if let Agent::Dead(transport) = std::mem::replace(&mut self.agent, Agent::Gone) {
-            transport.shutdown().await;
-        }
-        self.start_agent().await
+        self.stop_agent().await;
+        self.launch_agent().await
     }
 
     /// Restarts the agent. The old one leaves gracefully.
@@ -191,6 +208,19 @@ impl Node {
     }
 
     async fn start_agent(&mut self) -> anyhow::Result<()> {
+        self.launch_agent().await?;
+        self.wait_for_links().await;
+        Ok(())
+    }
+
+    async fn wait_for_links(&self) {
+        if let Agent::Runs(running) = &self.agent {
+            running.wait_for_links().await;
+        }
+    }
+
+    /// Starts the agent, and does not wait for its links.
+    pub(super) async fn launch_agent(&mut self) -> anyhow::Result<()> {
         let mut tries = 0;
         let running = loop {
             match self.try_start(self.spec().await?).await {
@@ -202,7 +232,6 @@ impl Node {
             }
             sleep(BIND_PAUSE).await;
         };
-        running.wait_for_links().await;
         self.agent = Agent::Runs(running);
         Ok(())
     }
@@ -248,4 +277,14 @@ impl Node {
         };
         lanes[self.index % lanes.len()].spawn(starting).await?
     }
+}
+
+/// Returns the nodes with these indexes, in index order.
+pub(super) fn chosen<'a>(
+    nodes: &'a mut [Node],
+    indexes: &[usize],
+) -> impl Iterator<Item = &'a mut Node> {
+    let indexes: HashSet<usize> = indexes.iter().copied().collect();
+    let nodes = nodes.iter_mut().enumerate();
+    nodes.filter_map(move |(index, node)| indexes.contains(&index).then_some(node))
 }

@@ -1,7 +1,7 @@
 //! Paces the start of a cluster whose aggregators run in real time.
 //!
 //! The mesh gossips about agents that join together in the same datagrams, which costs far less than joins one by
-//! one. But if a wave is too large for the machine, members miss probes, and their suspicions keep it saturated.
+//! one. But if a wave is too large for the machine, members miss probes, and the next wave waits for them.
 
 use std::time::Duration;
 
@@ -12,15 +12,10 @@ use tokio::time::sleep;
 use super::{Mesh, Node, Swarm};
 use crate::governor::until_spare;
 
-/// The size of the first wave. Each calm one adds an agent.
-const WAVE_MIN: usize = 4;
-/// Three aggregators serve as many member tables at once, and announce as many joins in one batch.
-const WAVE_MAX: usize = 48;
-/// A wave has at least one agent for this many members, because it costs each of them some datagrams at any size.
-const MEMBERS_PER_JOIN: usize = 200;
-/// The member records that a wave's agents may copy together. That work does not slow down with their clocks, and
-/// more of it would delay the other agents' acks beyond the aggregators' probe timeout.
-const RECORDS_MAX: usize = 80_000;
+/// Missed probes shrink the waves by at most this factor, because a wave of any size costs each member some datagrams.
+const SHRINK_MAX: usize = 4;
+/// Enough concurrent registrations that etcd commits them in batches.
+const REGISTRATIONS_MAX: usize = 16;
 /// All enrolments come from 127.0.0.1, and each aggregator serves two per address.
 const ENROLMENTS_MAX: usize = 4;
 /// The longest wait for the links of a wave's agents.
@@ -32,18 +27,19 @@ const CALM_TRIES: usize = 15;
 const CALM_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Swarm {
-    /// Adds nodes until there are `nodes`. Calls `joined` with their number after each wave.
+    /// Adds nodes until there are `nodes`, up to `wave` at a time. Calls `joined` with their number after each wave.
     pub(crate) async fn add_in_waves(
         &mut self,
         nodes: usize,
+        wave: usize,
         joined: impl Fn(u64),
     ) -> anyhow::Result<()> {
-        let (mut size, mut mesh) = (WAVE_MIN, Mesh::default());
+        let (mut size, mut mesh) = (wave, Mesh::default());
         while self.nodes() < nodes {
             self.add_wave(size.min(nodes - self.nodes())).await?;
             joined(self.nodes() as u64);
             until_spare(PAUSE_EACH * self.nodes() as u32).await;
-            size += 1;
+            size *= 2;
             for _ in 0..CALM_TRIES {
                 let before = std::mem::replace(&mut mesh, self.mesh().await);
                 let missed = mesh.misses.saturating_sub(before.misses);
@@ -53,21 +49,20 @@ impl Swarm {
                 size /= 2;
                 sleep(CALM_INTERVAL).await;
             }
-            size = size
-                .max(self.nodes() / MEMBERS_PER_JOIN)
-                .min(RECORDS_MAX / self.nodes())
-                .clamp(WAVE_MIN, WAVE_MAX);
+            size = size.clamp(wave.div_ceil(SHRINK_MAX), wave);
         }
         Ok(())
     }
 
     /// Registers and enrols `count` more nodes, and then starts their agents together.
     async fn add_wave(&mut self, count: usize) -> anyhow::Result<()> {
-        let enrolling = (self.nodes()..self.nodes() + count).map(async |index| {
-            let node = Node::without_agent(self.builder.clone(), &self.api, index).await?;
-            anyhow::Ok((node.spec().await?, node))
-        });
-        let enrolled: Vec<_> = stream::iter(enrolling)
+        let registered: Vec<_> = stream::iter(self.nodes()..self.nodes() + count)
+            .map(|index| Node::without_agent(self.builder.clone(), &self.api, index))
+            .buffered(REGISTRATIONS_MAX)
+            .try_collect()
+            .await?;
+        let enrolled: Vec<_> = stream::iter(registered)
+            .map(async |node| anyhow::Ok((node.spec().await?, node)))
             .buffered(ENROLMENTS_MAX)
             .try_collect()
             .await?;

@@ -1,26 +1,43 @@
 //! Three aggregators as processes, with the settings and the ServiceAccount of their Deployment.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use swimlet_demo::loopback::{AGGREGATORS, Loopback, NAMESPACE};
 use swimlet_rig::{ControlPlane, Host, Process, User, http_get, metric};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
 
+use super::faults::CpuLimit;
+use crate::figures::{Figure, Unit};
 use crate::swarm::{Rest, node_name};
 
 const DEPLOYMENT: &str = "/apis/apps/v1/namespaces/swimlet-system/deployments/swimlet-aggregator";
 const ADMIN_PORT: u16 = 10_273;
+/// The gauges change only every 5 s, and each scrape costs the aggregator CPU time.
+const SCRAPE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An aggregator on the node with the same index.
 pub(super) struct Aggregator {
     host: Host,
-    address: IpAddr,
     command: Command,
     pub(super) process: Process,
     pub(super) is_frozen: bool,
+    pub(super) cpu_limit: Option<CpuLimit>,
+    pub(super) status: watch::Sender<Status>,
+    _scraper: JoinSet<()>,
+}
+
+/// An aggregator's current process.
+pub(super) struct Status {
+    pub(super) pid: u32,
+    /// The result of the last scrape, if it succeeded.
+    pub(super) view: Option<View>,
 }
 
 /// The requests and the limit of the installed Deployment.
@@ -31,7 +48,7 @@ pub(super) struct Resources {
 }
 
 /// What an aggregator's metrics say. Counts are 0 until it has published them.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct View {
     pub(super) leads: bool,
     pub(super) alive: usize,
@@ -40,6 +57,11 @@ pub(super) struct View {
     pub(super) paths: usize,
     pub(super) links: usize,
     pub(super) enrolled: usize,
+    /// The members that its mesh considers suspect or down.
+    pub(super) suspects: usize,
+    pub(super) failed_requests: usize,
+    /// The number of nodes with each verdict, for the progress line.
+    pub(super) verdicts: String,
 }
 
 impl Aggregator {
@@ -65,10 +87,16 @@ impl Aggregator {
             let mut command = Command::new(binary);
             command.args(flags.split(' ')).arg("--state-dir").arg(state);
             command.arg("--kubeconfig").arg(&kubeconfig);
+            let process = cluster.host().spawn(&name, &command)?;
+            let status = watch::Sender::new(Status::of(&process));
+            let mut scraper = JoinSet::new();
+            scraper.spawn(scrape((address, ADMIN_PORT).into(), status.clone()));
             Ok(Self {
-                process: cluster.host().spawn(&name, &command)?,
+                process,
+                status,
+                _scraper: scraper,
+                cpu_limit: None,
                 host: cluster.host().clone(),
-                address,
                 command,
                 is_frozen: false,
             })
@@ -86,7 +114,16 @@ impl Aggregator {
         self.process.kill()?;
         self.process = self.host.spawn(self.process.name(), &self.command)?;
         self.is_frozen = false;
-        Ok(())
+        self.status.send_replace(Status::of(&self.process));
+        self.cpu_limit
+            .as_ref()
+            .map_or(Ok(()), |limit| limit.add(self.process.pid()))
+    }
+
+    /// Limits this process, and those that replace it.
+    pub(super) fn limit_cpu(&mut self, millicores: u16) -> Result<()> {
+        let limit = CpuLimit::create(self.process.name(), millicores)?;
+        self.cpu_limit.insert(limit).add(self.process.pid())
     }
 
     /// Returns the peak resident memory since the process started. Fails if it has exited.
@@ -96,10 +133,76 @@ impl Aggregator {
         Ok(status.vmhwm.context("/proc reports no peak memory")? as f64 * 1_024.0 / 1e6)
     }
 
-    pub(super) async fn view(&self) -> Result<View> {
-        let page = http_get(SocketAddr::new(self.address, ADMIN_PORT), "/metrics").await?;
-        let count = |series| metric(&page, series).unwrap_or_default() as usize;
-        Ok(View {
+    /// Returns `None` if the aggregator does not answer.
+    pub(super) fn view(&self) -> Option<View> {
+        self.status
+            .borrow()
+            .view
+            .clone()
+            .filter(|_| !self.is_frozen)
+    }
+}
+
+impl Drop for Aggregator {
+    fn drop(&mut self) {
+        // Only an empty cgroup can be removed. The process may have exited already.
+        let _ = self.process.kill();
+    }
+}
+
+/// Returns what the CPU limits have done since the last call.
+pub(super) fn take_throttling(aggregators: &mut [Aggregator]) -> [Figure; 2] {
+    let shares = Vec::from_iter(
+        aggregators
+            .iter_mut()
+            .filter_map(|aggregator| aggregator.cpu_limit.as_mut()?.take_throttled_share()),
+    );
+    let running = aggregators
+        .iter()
+        .filter(|aggregator| !aggregator.is_frozen)
+        .count();
+    [
+        Figure::count(
+            "aggregators that ran outside their CPU limit",
+            running.saturating_sub(shares.len()),
+        )
+        .must(0.0),
+        Figure::new(
+            "share of throttled periods, maximum",
+            Unit::Ratio,
+            shares.into_iter().reduce(f64::max),
+        ),
+    ]
+}
+
+async fn scrape(admin: SocketAddr, status: watch::Sender<Status>) {
+    loop {
+        let page = http_get(admin, "/metrics").await.ok();
+        status.send_modify(|status| status.view = page.as_deref().map(View::parse));
+        sleep(SCRAPE_INTERVAL).await;
+    }
+}
+
+impl Status {
+    fn of(process: &Process) -> Self {
+        Self {
+            pid: process.pid(),
+            view: None,
+        }
+    }
+}
+
+impl View {
+    fn parse(page: &str) -> Self {
+        let count = |series| metric(page, series).unwrap_or_default() as usize;
+        let mut verdicts = Vec::from_iter(page.lines().filter_map(|line| {
+            let (verdict, nodes) = line
+                .strip_prefix("swimlet_nodes{verdict=\"")?
+                .split_once("\"} ")?;
+            (nodes != "0").then(|| format!("{verdict}={nodes}"))
+        }));
+        verdicts.sort_unstable();
+        Self {
             leads: count("swimlet_aggregator_leader") == 1,
             alive: count(r#"swimlet_nodes{verdict="Alive"}"#),
             proven: count(r#"swimlet_proof_nodes{state="passing"}"#),
@@ -107,7 +210,11 @@ impl Aggregator {
             paths: count("swimlet_baseline_paths"),
             links: count("swimlet_mesh_links"),
             enrolled: count(r#"swimlet_transport_total{what="enrolments_signed"}"#),
-        })
+            suspects: count(r#"swimlet_mesh_members{state="suspect"}"#)
+                + count(r#"swimlet_mesh_members{state="down"}"#),
+            failed_requests: count("swimlet_heartbeat_requests_failed_total"),
+            verdicts: verdicts.join(" "),
+        }
     }
 }
 

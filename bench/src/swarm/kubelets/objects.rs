@@ -44,8 +44,13 @@ pub(super) fn node(name: &str, zone: &Zone, kubelet: SocketAddr) -> Value {
     })
 }
 
+/// A status report, which also answers a heartbeat request on the Node.
+pub(super) fn report(transition: Option<Time>) -> Value {
+    json!({"conditions": conditions(transition), "nodeInfo": {"kubeProxyVersion": ""}})
+}
+
 /// A healthy Node's conditions. Without `transition`, a patch keeps the stored transition times.
-pub(super) fn conditions(transition: Option<Time>) -> Value {
+fn conditions(transition: Option<Time>) -> Value {
     let conditions = [
         ("MemoryPressure", "False", "KubeletHasSufficientMemory"),
         ("DiskPressure", "False", "KubeletHasNoDiskPressure"),
