@@ -2,9 +2,7 @@ package main
 
 import (
 	"context"
-	"os"
 
-	"go.etcd.io/etcd/server/v3/etcdmain"
 	"k8s.io/component-base/cli"
 	kubectl "k8s.io/kubectl/pkg/cmd"
 	apiserver "k8s.io/kubernetes/cmd/kube-apiserver/app"
@@ -16,10 +14,6 @@ import (
 
 // applets maps a program name to the component's own entry point.
 var applets = map[string]func() int{
-	"etcd": func() int {
-		etcdmain.Main(os.Args)
-		return 0
-	},
 	"kube-apiserver":          func() int { return cli.Run(apiserver.NewAPIServerCommand()) },
 	"kube-controller-manager": func() int { return cli.Run(controllermanager.NewControllerManagerCommand()) },
 	"kube-proxy":              func() int { return cli.Run(proxy.NewProxyCommand()) },

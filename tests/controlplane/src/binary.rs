@@ -1,7 +1,6 @@
 //! Locates the Kubernetes binaries. They come from the folder that `KUBEBUILDER_ASSETS` names, or are
 //! built once from the Go module beside this crate.
 
-use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -50,13 +49,14 @@ impl Component {
     /// envtest; what is not there is built from the Go module.
     ///
     /// # Errors
-    /// Those of [`controlplane_binary`].
+    /// When Go is missing or the build fails.
     pub fn command(self) -> Result<Command> {
-        if let Some(assets) = assets() {
-            let program = Path::new(&assets).join(self.name());
-            if program.is_file() {
-                return Ok(Command::new(program));
-            }
+        if let Some(program) = prebuilt(self.name()) {
+            return Ok(Command::new(program));
+        }
+        // A program of its own, because conda-forge's etcd is too old for its Kubernetes.
+        if self == Self::Etcd {
+            return built("etcd", "go.etcd.io/etcd/server/v3", "").map(Command::new);
         }
         let mut command = Command::new(controlplane_binary()?);
         command.arg(self.name());
@@ -75,10 +75,7 @@ pub fn kubelet_minor_version() -> Result<u32> {
 }
 
 /// The multi-call binary of the real components, built if it is not there yet.
-///
-/// # Errors
-/// When Go is missing or the build fails.
-pub fn controlplane_binary() -> Result<PathBuf> {
+fn controlplane_binary() -> Result<PathBuf> {
     // A release's build sets these; without them the components call themselves v0.0.0.
     let version = kubernetes_version()?;
     let minor = version.split('.').nth(1).unwrap_or_default();
@@ -92,12 +89,12 @@ pub fn controlplane_binary() -> Result<PathBuf> {
     built.context("cannot build Kubernetes; KUBEBUILDER_ASSETS can supply prebuilt binaries")
 }
 
-/// Helm, built if it is not there yet.
+/// Helm from `KUBEBUILDER_ASSETS`, or else built if it is not there yet.
 ///
 /// # Errors
 /// When Go is missing or the build fails.
 pub fn helm_binary() -> Result<PathBuf> {
-    built("helm", "helm.sh/helm/v4/cmd/helm", "")
+    prebuilt("helm").map_or_else(|| built("helm", "helm.sh/helm/v4/cmd/helm", ""), Ok)
 }
 
 /// CoreDNS, built if it is not there yet.
@@ -149,6 +146,7 @@ fn kubernetes_version() -> Result<&'static str> {
     version.context("rig/go.mod does not require k8s.io/kubernetes")
 }
 
-fn assets() -> Option<OsString> {
-    std::env::var_os("KUBEBUILDER_ASSETS").filter(|assets| !assets.is_empty())
+fn prebuilt(name: &str) -> Option<PathBuf> {
+    let assets = std::env::var_os("KUBEBUILDER_ASSETS").filter(|assets| !assets.is_empty())?;
+    Some(Path::new(&assets).join(name)).filter(|program| program.is_file())
 }

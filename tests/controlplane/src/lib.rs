@@ -37,8 +37,8 @@ mod workdir;
 
 pub use audit::{AuditEvent, AuditStage};
 pub use binary::{
-    Component, apps_binary, controller_binary, controlplane_binary, coredns_binary, csi_binary,
-    helm_binary, kubelet_minor_version,
+    Component, apps_binary, controller_binary, coredns_binary, csi_binary, helm_binary,
+    kubelet_minor_version,
 };
 pub use control_plane::{CSI_DRIVER, ControlPlane, KUBERNETES_ADDRESS};
 pub use cpu::CpuTimes;

@@ -12,7 +12,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, bail};
 use clap::Parser;
 use swimlet_e2e::{Mode, Release, Setup, World, chaos, programs};
-use swimlet_rig::User;
+use swimlet_rig::{Component, User};
 
 const USAGE: &str = "usage: cluster COMMAND
   playground enforce|observe   start a cluster with swimlet, and read faults from the input
@@ -35,7 +35,8 @@ async fn main() -> Result<ExitCode> {
         ["playground", "observe"] => playground(Mode::Observe).await?,
         ["chaos", ..] => return inject_faults(&arguments).await,
         ["prepare"] => {
-            swimlet_rig::controlplane_binary()?;
+            Component::Etcd.command()?;
+            Component::ApiServer.command()?;
             swimlet_rig::coredns_binary()?;
             swimlet_rig::apps_binary()?;
             swimlet_rig::controller_binary()?;

@@ -62,6 +62,7 @@ fn ready(object: impl Serialize) -> (String, String) {
 /// 1.37 a live read shows it the lag, and it does nothing until the cache catches up. swimlet must
 /// still mark the dead node and its pod, and no other.
 #[tokio::test]
+#[ignore = "needs Kubernetes 1.37, which .ci/full builds"]
 async fn a_dead_node_is_marked_while_the_controllers_lease_cache_lags() {
     let options = Options::machine()
         .node_controllers()

@@ -20,7 +20,7 @@ use std::process::Command;
 
 use swimlet_monitoring::alerts;
 use swimlet_monitoring::dashboard::{self, SWIMLET};
-use swimlet_rig::{controlplane_binary, eventually};
+use swimlet_rig::{Component, eventually};
 
 use swimlet_fixtures::mesh::Mesh;
 use swimlet_fixtures::prometheus::{Prometheus, SOON};
@@ -89,8 +89,10 @@ fn repeat_apart(test: &str) {
 #[test]
 fn the_manifests_are_what_they_say() {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../daemonset/monitoring");
-    let output = Command::new(controlplane_binary().unwrap())
-        .args(["kubectl", "kustomize", folder])
+    let output = Component::Kubectl
+        .command()
+        .unwrap()
+        .args(["kustomize", folder])
         .output()
         .unwrap();
     let error = String::from_utf8_lossy(&output.stderr).into_owned();

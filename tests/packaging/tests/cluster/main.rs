@@ -16,14 +16,13 @@ use serde_json::{Value, json};
 use swimlet_packaging::{helm, kustomize, repository};
 use swimlet_rig::{ControlPlane, Options, User};
 
-const OVERLAYS: [&str; 9] = [
+const OVERLAYS: [&str; 8] = [
     "control-plane",
     "enforce",
     "fencer",
     "small",
     "large",
     "node-deletion",
-    "pod-certificates",
     "pod-network",
     "spiffe",
 ];
@@ -69,10 +68,20 @@ async fn run_helm(cluster: &ControlPlane, command: &str, arguments: &[&str]) -> 
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// The API server accepts each installation on top of the previous one, with no unknown field. Pod Security admission
-/// rates the pods `restricted` except for the host network.
 #[tokio::test]
 async fn the_api_server_takes_every_installation() {
+    apply_in_turn(&OVERLAYS).await;
+}
+
+#[tokio::test]
+#[ignore = "needs Kubernetes 1.37, which .ci/full builds"]
+async fn the_api_server_takes_pod_certificates() {
+    apply_in_turn(&["pod-certificates", "pod-network"]).await;
+}
+
+/// The API server accepts each installation on top of the previous one, with no unknown field. Pod Security admission
+/// rates the pods `restricted` except for the host network.
+async fn apply_in_turn(overlays: &[&str]) {
     let cluster = ControlPlane::start(Options::machine()).await.unwrap();
     let spire = file(&cluster, "spire.json", &cluster_spiffe_ids());
     cluster.kubectl(&["apply", "-f", &spire]).await.unwrap();
@@ -85,7 +94,11 @@ async fn the_api_server_takes_every_installation() {
     let strict = file(&cluster, "strict.json", &strict);
     cluster.kubectl(&["apply", "-f", &strict]).await.unwrap();
 
-    let folders = OVERLAYS.map(|name| format!("daemonset/overlays/{name}"));
+    let folders = Vec::from_iter(
+        overlays
+            .iter()
+            .map(|name| format!("daemonset/overlays/{name}")),
+    );
     for folder in std::iter::once("daemonset").chain(folders.iter().map(String::as_str)) {
         let shipped = repository().join(folder);
         let apply = ["apply", "--validate=strict", "-k", path(&shipped)];
