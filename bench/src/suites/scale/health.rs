@@ -16,6 +16,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const CALM_TRAFFIC: f64 = 2.0;
 /// The gossip about earlier events is over once the traffic stays above this fraction of the previous window's.
 const STEADY: f64 = 0.9;
+/// An idle cluster sends about three datagrams per node and second. A higher baseline would make the limits too easy.
+pub(super) const IDLE_TRAFFIC_MAX: f64 = 4.0;
+const SETTLING_MAX: Duration = Duration::from_secs(40);
 
 impl Scale<'_> {
     /// Waits until the cluster is healthy, but at least for `minimum`. Returns the seconds until it was healthy,
@@ -45,11 +48,13 @@ impl Scale<'_> {
     }
 
     async fn steady_traffic(&self) -> f64 {
+        let began = now();
         loop {
             let before = self.monitor.traffic();
             sleep(RATE_WINDOW).await;
             let after = self.monitor.traffic();
-            if after >= before * STEADY {
+            let is_idle = after <= IDLE_TRAFFIC_MAX * self.nodes as f64;
+            if (is_idle && after >= before * STEADY) || began.elapsed() > SETTLING_MAX {
                 return after.min(before);
             }
         }

@@ -7,6 +7,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::faults::{UdpLoss, occupy_cores};
+use super::health::IDLE_TRAFFIC_MAX;
 use super::{SETTLED, Scale};
 use crate::figures::{Figure, Unit};
 use crate::machine::now;
@@ -112,7 +113,8 @@ impl Scale<'_> {
                 "idle datagrams per node",
                 Unit::PerSecond,
                 onset.idle_traffic / self.nodes as f64,
-            ),
+            )
+            .aim(IDLE_TRAFFIC_MAX),
             Figure::new("peak datagram rate, relative to idle", Unit::Ratio, peak),
         ]
     }
