@@ -72,8 +72,8 @@ pub(crate) async fn run(cache: Writer<CachedNode>, context: Arc<Context>) {
     let shared = context.clone();
     let nodes = watcher(Api::all(context.client.clone()), crate::watch_config())
         .reflect(cache)
-        .applied_objects()
-        .inspect_ok(move |node: &CachedNode| remember(&shared, node));
+        .inspect_ok(move |event| lock(&shared.sightings).update(event, &shared.nodes))
+        .applied_objects();
     let controller = Controller::for_stream(nodes, context.nodes.clone());
     let open = Arc::<Mutex<HashMap<String, Progress>>>::default();
     let noted = open.clone();
@@ -122,15 +122,6 @@ pub(crate) async fn run(cache: Writer<CachedNode>, context: Arc<Context>) {
         () = fences => {}
         () = early::run(&reconciler, shared_proofs) => {}
     }
-}
-
-/// Records what a later version of the Node may overwrite. It must see every watch event: the
-/// reconciler skips the versions that arrive while it is busy.
-fn remember(context: &Context, node: &Node) {
-    if node_status::ready(node) == Ready::True {
-        lock(&context.seen_ready).extend(node.uid());
-    }
-    lock(&context.shutdowns).update(node);
 }
 
 impl Reconciler {

@@ -108,8 +108,6 @@ async fn count(context: &Context) -> Result<(), Fault> {
     let uids: HashSet<_> = (context.nodes.state().iter())
         .filter_map(|it| it.uid())
         .collect();
-    lock(&context.seen_ready).retain(|uid| uids.contains(uid));
-    lock(&context.shutdowns).retain(&uids);
     lock(&context.in_service).retain(&uids);
     let with_uid = |it: &NodeFence| Some((it.spec.node_uid.clone(), status::fence(it)?));
     let now = Timestamp::now().as_second();

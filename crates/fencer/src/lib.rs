@@ -29,9 +29,9 @@ mod pause;
 mod release;
 mod repair;
 mod routine;
+mod sightings;
 mod status;
 
-use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -69,12 +69,10 @@ struct Context {
     leadership: watch::Sender<Leadership>,
     /// The unhealthy conditions of all policies, at most ten seconds old.
     watched: watch::Sender<repair::Watched>,
-    /// The UIDs of the cached Nodes that this process has seen Ready.
-    seen_ready: Mutex<HashSet<String>>,
+    /// What this process has seen of the cached Nodes, as a follower too.
+    sightings: Mutex<sightings::Sightings>,
     /// The recent repairs, as of at most ten seconds ago.
     recent_repairs: Mutex<repair::Recent>,
-    /// The shutdowns that this process has seen announced, as a follower too.
-    shutdowns: Mutex<routine::Shutdowns>,
     in_service: Mutex<routine::InService>,
     /// The unreachable nodes whose mark is delayed, as of the leading aggregator's last answer.
     delayed: Mutex<Vec<String>>,
@@ -119,9 +117,8 @@ pub async fn run(config: FencerConfig, shutdown: Shutdown) -> anyhow::Result<()>
         nodes,
         leadership: watch::Sender::default(),
         watched: watch::Sender::default(),
-        seen_ready: Mutex::default(),
+        sightings: Mutex::default(),
         recent_repairs: Mutex::default(),
-        shutdowns: Mutex::default(),
         in_service: Mutex::default(),
         delayed: Mutex::default(),
         pause: pause::Pause::default(),

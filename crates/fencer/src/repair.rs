@@ -140,7 +140,7 @@ pub(crate) fn health(
     let others = (all.iter()).filter(|it| it.metadata.name != node.metadata.name);
     let was_ready = node
         .uid()
-        .is_some_and(|uid| lock(&context.seen_ready).contains(&uid));
+        .is_some_and(|uid| lock(&context.sightings).ready.contains(&uid));
     let exists = |uid: &str| all.iter().any(|it| it.metadata.uid.as_deref() == Some(uid));
     let has_deleted = lock(&context.recent_repairs).has_deleted(&policy.name_any(), exists);
     let deleted = has_deleted.then_some(Peer {

@@ -83,7 +83,7 @@ pub(crate) async fn circumstances(
         .as_ref()
         .and_then(|it| it.volumes_attached.as_ref());
     let mut found = Circumstances::default();
-    found.shut_down = answer.agent_left || lock(&context.shutdowns).contains(node);
+    found.shut_down = answer.agent_left || lock(&context.sightings).shutdowns.contains(node);
     found.cordoned = node.spec.as_ref().and_then(|it| it.unschedulable) == Some(true)
         || has_condition(node, Lifecycle::Drained);
     found.has_drain_condition = has_drain_condition(node);
