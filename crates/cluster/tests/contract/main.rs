@@ -259,7 +259,10 @@ fn main() -> ExitCode {
     if std::env::var_os("SWIMLET_TEST_TIER").is_some_and(|tier| tier == "real") {
         for &case in CASES {
             let name = format!("real::{}", case.name);
-            trials.push(Trial::test(name, move || on_the_real_server(case)));
+            // Here the cases run one at a time, so the long waits are left to `.ci/full`.
+            let is_slow = case.name.starts_with("long_waits::");
+            let trial = Trial::test(name, move || on_the_real_server(case));
+            trials.push(trial.with_ignored_flag(is_slow));
         }
     } else {
         for &case in CASES.iter().chain(FAKE_ONLY_CASES) {

@@ -48,6 +48,7 @@ pub(crate) fn is_about_fencing(query: &str) -> bool {
 }
 
 #[test]
+#[ignore = "takes five minutes; .ci/full runs it"]
 fn a_failing_fence_device_fires_each_alert_of_the_fencer() {
     if !is_apart() {
         return repeat_apart("fencing::a_failing_fence_device_fires_each_alert_of_the_fencer");

@@ -30,19 +30,30 @@ const NODES: usize = 10;
 const APART: &str = "SWIMLET_TEST_APART";
 const RULES: &str = include_str!("../../../../daemonset/monitoring/alerts.yaml");
 
-/// One mesh serves all of it, in the order in which an operator would see it: at rest no alert's expression
-/// holds, nor after a death, when every panel has data. Then comes a bad night.
 #[test]
+fn one_crash_fires_no_alert_and_gives_every_panel_data() {
+    let test = "one_crash_fires_no_alert_and_gives_every_panel_data";
+    after_one_crash(test, async |_, _| ());
+}
+
+#[test]
+#[ignore = "takes over ten minutes; .ci/full runs it"]
 fn a_real_prometheus_sees_a_real_mesh_through_a_bad_night() {
+    let test = "a_real_prometheus_sees_a_real_mesh_through_a_bad_night";
+    after_one_crash(test, night::pass);
+}
+
+/// Starts a mesh, checks the alerts and the panels around one crash, and hands the mesh to `then`.
+fn after_one_crash(test: &str, then: impl AsyncFnOnce(Mesh, Prometheus)) {
     if !is_apart() {
-        return repeat_apart("a_real_prometheus_sees_a_real_mesh_through_a_bad_night");
+        return repeat_apart(test);
     }
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
         let mesh = Mesh::start(NODES, Path::new(env!("CARGO_BIN_EXE_swimlet"))).await;
         let prometheus = Prometheus::start(&mesh, &night::faster(RULES));
         all_is_well(&mesh, &prometheus).await;
-        night::pass(mesh, prometheus).await;
+        then(mesh, prometheus).await;
     });
 }
 
@@ -78,7 +89,7 @@ fn repeat_apart(test: &str) {
         .args(["--net", "setpriv", "--pdeathsig", "KILL"])
         .args(["sh", "-c", "ip link set lo up && exec \"$0\" \"$@\""])
         .arg(std::env::current_exe().unwrap())
-        .args([test, "--exact", "--nocapture"])
+        .args([test, "--exact", "--include-ignored", "--nocapture"])
         .env(APART, "1")
         .status();
     let status = status.expect("unshare (util-linux) cannot be run");

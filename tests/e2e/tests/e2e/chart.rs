@@ -1,4 +1,4 @@
-//! The chart: its installation under Pod Security, and upgrades with other values.
+//! Upgrades of the chart with other values.
 
 use std::process::Command;
 
@@ -8,29 +8,11 @@ use swimlet_e2e::{Ledger, Mode, NAMESPACE, SOON, Setup, World, programs};
 use swimlet_protocol::Role;
 use swimlet_rig::{DeadConnections, User, eventually};
 
-/// The README's commands work where a namespace without a label forbids the host network.
-pub(crate) async fn under_baseline_pod_security() -> World {
+pub(crate) async fn cluster() -> World {
     let mut setup = Setup::new(5, 3);
-    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/baseline.yaml");
-    let flag = format!("--admission-control-config-file={file}");
-    setup.options.api_server_flags.push(flag);
     // No API server fails here, so a slow health check must not cut Helm's connection.
     setup.options.dead_connections = DeadConnections::LeftOpen;
-    let world = World::start(setup, Mode::Enforce).await;
-    let host_network = r#"--overrides={"spec": {"hostNetwork": true}}"#;
-    let run = [
-        "run",
-        "probe",
-        "--image=x",
-        "--dry-run=server",
-        host_network,
-    ];
-    let refusal = world.control_plane.kubectl(&run).await.unwrap_err();
-    assert!(
-        refusal.to_string().contains("violates PodSecurity"),
-        "{refusal}"
-    );
-    world
+    World::start(setup, Mode::Enforce).await
 }
 
 /// Each new pod is scheduled while the old one still holds its node, and the workers are free.

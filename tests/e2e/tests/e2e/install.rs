@@ -22,9 +22,32 @@ async fn kubectl(world: &World, command: &str) -> String {
     world.control_plane.kubectl(&arguments).await.unwrap()
 }
 
-/// A fresh installation forms its mesh although no CoreDNS pod runs, then or later.
+/// A cluster in which a namespace without a label forbids the host network.
+async fn under_baseline_pod_security() -> World {
+    let mut setup = Setup::new(4, 1);
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/baseline.yaml");
+    let flag = format!("--admission-control-config-file={file}");
+    setup.options.api_server_flags.push(flag);
+    let world = World::without_swimlet(setup).await;
+    let host_network = r#"--overrides={"spec": {"hostNetwork": true}}"#;
+    let run = [
+        "run",
+        "probe",
+        "--image=x",
+        "--dry-run=server",
+        host_network,
+    ];
+    let refusal = world.control_plane.kubectl(&run).await.unwrap_err();
+    assert!(
+        refusal.to_string().contains("violates PodSecurity"),
+        "{refusal}"
+    );
+    world
+}
+
+/// A fresh installation forms its mesh under Pod Security, and although no CoreDNS pod ever runs.
 pub(crate) async fn without_dns() -> World {
-    let world = World::without_swimlet(Setup::new(4, 1)).await;
+    let world = under_baseline_pod_security().await;
     let nowhere = json!({"spec": {"template": {"spec": {"nodeSelector": {"no": "node"}}}}});
     kubectl(
         &world,

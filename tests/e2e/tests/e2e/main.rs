@@ -111,27 +111,33 @@ const STAGES: &[Stage] = stages! {
     World::without_swimlet(Setup::new(5, 1)) => {
         "full_impact_predicts_each_outage": impact::predictions,
     }
+    fencing::cluster() => {
+        "full_fencing_a_crashed_node_is_released_and_returns": fencing::crash,
+        "fencing_a_running_node_is_released_only_once_it_is_off": fencing::cut_off,
+        "full_fencing_moves_a_volume_a_deployment_and_a_job": fencing::workloads,
+        "full_fencing_by_a_fence_agent": fencing::fence_agent,
+        "full_fencing_ignores_a_wrong_device_and_an_old_shutdown_taint": fencing::false_proof,
+        "fencing_is_confined_by_validation_and_admission": fencing::admission,
+        "repair_a_node_with_a_dead_kubelet_is_power_cycled": repair::dead_kubelet,
+        "full_fencing_without_a_bmc_needs_an_operator": fencing::operator,
+    }
+    World::start(Setup::new(5, 1), Mode::Observe) => {
+        "observe_changes_nothing_and_says_what_it_would_do": observe::death,
+        "observe_drill_measures_kubernetes_beside_swimlet": drill::observe_mode,
+        "full_observe_tells_a_live_node_from_a_brief_outage": observe::false_positives,
+        "policies_set_the_mode_of_a_pool_and_overlaps_are_cautious": policies::pools,
+    }
     enforcing(6, 1) => {
         "nothing_is_written_in_steady_state": quiet::steady_state,
         "members_run_without_privileges": quiet::unprivileged,
         "a_dead_node_is_written_and_its_pods_leave": deaths::death,
-        "the_kubelet_brings_it_back_and_a_second_death_is_written_again": deaths::recovery_and_second_death,
+        "full_the_kubelet_brings_it_back_and_a_second_death_is_written_again": deaths::recovery_and_second_death,
         "kubectl_swimlet_tells_why_a_node_was_written": ask::a_person_asks,
         "full_scenario_13_an_agent_restarts_or_dies_alone": quiet::agent_restart,
         "scenario_31_agent_and_kubelet_restart_together": quiet::both_restart,
         "full_scenario_21_the_leader_is_killed_and_a_death_is_still_written_once": deaths::leader_killed,
         "the_leaders_node_fails": deaths::leaders_node_fails,
         "full_a_node_dies_while_all_aggregators_restart": deaths::aggregators_restarted,
-    }
-    fencing::cluster() => {
-        "fencing_a_crashed_node_is_released_and_returns": fencing::crash,
-        "fencing_a_running_node_is_released_only_once_it_is_off": fencing::cut_off,
-        "full_fencing_moves_a_volume_a_deployment_and_a_job": fencing::workloads,
-        "fencing_by_a_fence_agent": fencing::fence_agent,
-        "full_fencing_ignores_a_wrong_device_and_an_old_shutdown_taint": fencing::false_proof,
-        "fencing_is_confined_by_validation_and_admission": fencing::admission,
-        "repair_a_node_with_a_dead_kubelet_is_power_cycled": repair::dead_kubelet,
-        "full_fencing_without_a_bmc_needs_an_operator": fencing::operator,
     }
     repair::cluster_of_three_workers() => {
         "full_repair_cuts_nothing_if_all_workers_fail_at_once": repair::all_at_once,
@@ -159,7 +165,7 @@ const STAGES: &[Stage] = stages! {
     }
     pod_network::cluster() => {
         "pod_network_that_never_worked_is_found": pod_network::never_worked,
-        "pod_network_without_forwarding_sets_the_condition": pod_network::forwarding_off,
+        "full_pod_network_without_forwarding_sets_the_condition": pod_network::forwarding_off,
         "full_pod_network_with_a_missing_route_names_the_pair": pod_network::missing_route,
         "full_pod_network_with_an_mtu_black_hole_names_the_node": pod_network::mtu_black_hole,
         "full_pod_network_has_no_finding_for_a_roll_out_or_a_dead_host": pod_network::no_finding,
@@ -203,7 +209,7 @@ const STAGES: &[Stage] = stages! {
         "leases_off_a_node_that_loses_its_peers_is_not_marked": leases_off::node_loses_its_peers,
         "full_leases_off_a_zone_that_loses_its_peers_is_not_marked": leases_off::zone_loses_its_peers,
         "leases_off_a_node_answers_through_its_status_while_pod_updates_are_denied": node_requests::kubelet_answers,
-        "leases_off_a_node_that_shuts_down_is_marked": leases_off::shutdown,
+        "full_leases_off_a_node_that_shuts_down_is_marked": leases_off::shutdown,
         "leases_off_a_kubelet_that_loses_the_api_server_is_marked": proof::kubelet_loses_the_api_server,
         "leases_off_a_zone_that_loses_power_is_marked": leases_off::zone_loses_power,
     }
@@ -241,9 +247,9 @@ const STAGES: &[Stage] = stages! {
         "full_webhook_slow_a_control_plane_node_without_peers_is_not_marked": webhooks::slow_and_control_plane_node_loses_peers,
         "full_webhook_down_a_worker_without_peers_is_not_marked_until_it_crashes": webhooks::down_and_worker_loses_peers,
     }
-    chart::under_baseline_pod_security() => {
+    chart::cluster() => {
         "full_chart_aggregators_stay_on_control_plane_nodes_across_an_upgrade": chart::aggregators_stay,
-        "chart_other_ports_and_tolerations_work": chart::other_ports_and_tolerations,
+        "full_chart_other_ports_and_tolerations_work": chart::other_ports_and_tolerations,
     }
     install::without_dns() => {
         "install_a_request_on_a_tainted_node_is_echoed_and_evicts_nothing": install::tainted_node,
@@ -293,12 +299,6 @@ const STAGES: &[Stage] = stages! {
     }
     enforcing(6, 1) => {
         "full_pending_pods_are_finished_by_the_operator_or_after_the_pause": pending::paused,
-    }
-    World::start(Setup::new(5, 1), Mode::Observe) => {
-        "observe_changes_nothing_and_says_what_it_would_do": observe::death,
-        "observe_drill_measures_kubernetes_beside_swimlet": drill::observe_mode,
-        "full_observe_tells_a_live_node_from_a_brief_outage": observe::false_positives,
-        "policies_set_the_mode_of_a_pool_and_overlaps_are_cautious": policies::pools,
     }
     regimes::with_unsafe_leases() => {
         "full_scenario_35_slow_leases_under_a_short_grace_period": regimes::unsafe_leases,

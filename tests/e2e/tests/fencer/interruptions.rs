@@ -67,6 +67,7 @@ async fn the_fencer_is_killed_at_every_step() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "fences 44 machines for minutes; .ci/full runs it"]
 async fn the_node_returns_is_deleted_or_is_created_again_at_every_step() {
     let mut scripts = Vec::new();
     for event in [
