@@ -109,47 +109,30 @@ impl AggregatorConfig {
                 ));
             }
         }
-        match (
-            member,
-            certificate,
-            mode,
-            profile,
-            delay,
-            heartbeat_requests,
-            lease_namespace,
-            lease_name,
-        ) {
-            (
-                Some(member),
-                Some(certificate),
-                Some(mode),
-                Some(profile),
-                Some(NodeMarkDelay(node_mark_delay)),
-                Some(heartbeat_requests),
-                Some(namespace),
-                Some(name),
-            ) if errors.is_empty() => Ok(Self {
-                member,
-                certificate,
+        // A required setting is `None` only after an error.
+        let config = || {
+            Some(Self {
+                member: member?,
+                certificate: certificate?,
                 seeds_config_map,
                 host,
-                mode,
+                mode: mode?,
                 mode_config_map,
-                profile,
-                node_mark_delay,
+                profile: profile?,
+                node_mark_delay: delay?.0,
                 pod_selectors: pod_selectors.unwrap_or_default(),
-                heartbeat_requests,
+                heartbeat_requests: heartbeat_requests?,
                 asks_through_nodes,
                 marks_endpoints,
                 kubeconfig,
                 controllers,
                 pod_network,
                 cleaner_port: cleaner_port.filter(|_| has_cleaners),
-                lease_namespace: namespace.to_string(),
-                lease_name: name.to_string(),
-            }),
-            _ => Err(errors),
-        }
+                lease_namespace: lease_namespace?.to_string(),
+                lease_name: lease_name?.to_string(),
+            })
+        };
+        config().filter(|_| errors.is_empty()).ok_or(errors)
     }
 }
 

@@ -97,6 +97,21 @@ pub struct Spec {
     pub subscriber: Subscriber,
 }
 
+impl Spec {
+    fn from_config(config: &AggregatorConfig, member: start::Spec, clients: Clients) -> Self {
+        Self {
+            member,
+            host: config.host.clone(),
+            profile: config.profile,
+            node_mark_delay: config.node_mark_delay,
+            edge: edge_config(config),
+            heartbeat_requests: config.heartbeat_requests,
+            clients,
+            subscriber: Subscriber::default(),
+        }
+    }
+}
+
 /// The tasks of the Kubernetes client that a setting turns on.
 #[derive(Default)]
 struct OptionalTasks {
@@ -105,6 +120,18 @@ struct OptionalTasks {
     node_requests: bool,
     mode_config_map: Option<NodeName>,
     pod_selectors: PodSelectors,
+}
+
+impl OptionalTasks {
+    fn from_config(config: &AggregatorConfig) -> Self {
+        Self {
+            pod_network: config.pod_network.is_some(),
+            endpoints: config.marks_endpoints,
+            node_requests: config.asks_through_nodes,
+            mode_config_map: config.mode_config_map.clone(),
+            pod_selectors: config.pod_selectors.clone(),
+        }
+    }
 }
 
 /// A started aggregator.
@@ -154,23 +181,8 @@ pub async fn run(
         }
     };
     let client = clients.main.clone();
-    let spec = Spec {
-        member,
-        host: config.host.clone(),
-        profile: config.profile,
-        node_mark_delay: config.node_mark_delay,
-        edge: edge_config(&config),
-        heartbeat_requests: config.heartbeat_requests,
-        clients,
-        subscriber: Subscriber::default(),
-    };
-    let optional = OptionalTasks {
-        pod_network: network_trust.is_some(),
-        endpoints: config.marks_endpoints,
-        node_requests: config.asks_through_nodes,
-        mode_config_map: config.mode_config_map.clone(),
-        pod_selectors: config.pod_selectors.clone(),
-    };
+    let spec = Spec::from_config(&config, member, clients);
+    let optional = OptionalTasks::from_config(&config);
     let (aggregator, roster) = assemble_with(spec, optional, &mut tasks).await?;
     info!(identity = %config.member.identity, mode = %config.mode, "aggregator started");
     let networks = monitor_networks(&aggregator, &config, network_trust.zip(roster), &mut tasks);
