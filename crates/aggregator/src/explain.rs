@@ -36,10 +36,10 @@ pub(super) fn report(
             ..v1::NodeReport::default()
         };
     };
-    let through_pod = judge.request_status(name);
-    let through_node = request_view::through_node(through_pod, judge.node_request_status(name));
-    let mut changed_by = changed_by(&explanation, through_node.unwrap_or(through_pod), |usual| {
-        judge.applicable_wait(name, through_node.map_or(usual, |_| Wait::Full))
+    let (request, route) = request_view::latest_with_route(judge, name);
+    let mut changed_by = changed_by(&explanation, request, |usual| match route {
+        request_view::Route::Pod => judge.applicable_wait(name, usual),
+        request_view::Route::Node => judge.applicable_wait(name, Wait::Full),
     });
     if explanation.withheld.is_none() && judge.awaits_objection(name) {
         changed_by.push(AWAITS_OBJECTION.to_owned());

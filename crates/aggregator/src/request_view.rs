@@ -9,14 +9,26 @@ use swimlet_verdict::{Judge, RequestStats, RequestStatus, Standing, Verdict};
 use super::units::{NAMES_MAX, ms};
 use swimlet_api::v1;
 
+/// The object that carries a heartbeat request.
+#[derive(Clone, Copy)]
+pub(super) enum Route {
+    Pod,
+    Node,
+}
+
 /// The state of a node's latest request, by the route that decides.
 pub(super) fn latest(judge: &Judge, node: &NodeName) -> RequestStatus {
+    latest_with_route(judge, node).0
+}
+
+pub(super) fn latest_with_route(judge: &Judge, node: &NodeName) -> (RequestStatus, Route) {
     let through_pod = judge.request_status(node);
-    through_node(through_pod, judge.node_request_status(node)).unwrap_or(through_pod)
+    through_node(through_pod, judge.node_request_status(node))
+        .map_or((through_pod, Route::Pod), |status| (status, Route::Node))
 }
 
 /// Keeps the status of the route through the Node if a request is open there, or the kubelet has no other.
-pub(super) fn through_node(
+fn through_node(
     through_pod: RequestStatus,
     status: Option<RequestStatus>,
 ) -> Option<RequestStatus> {
