@@ -18,24 +18,32 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// The most that is read: about five times the metrics of a large cluster's controller manager.
 const PAGE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// Returns the liveness source of all controller managers; `None` if one cannot be read or lacks
-/// the gauge. One that monitors kubelets itself is enough for [`Source::Kubelet`].
-pub(super) async fn read(controllers: &[Client]) -> Option<Source> {
-    let mut together = None;
+/// Returns the liveness source of the controller managers, or `by_flags` if one cannot be read. One
+/// that monitors kubelets itself is enough for [`Source::Kubelet`].
+pub(super) async fn read(controllers: &[Client], by_flags: Option<Source>) -> Option<Source> {
+    let mut gauges = Vec::new();
     for controller in controllers {
-        let source = match fault::timed(TIMEOUT, read_one(controller)).await {
-            Ok(source) => source?,
+        match fault::timed(TIMEOUT, read_one(controller)).await {
+            Ok(Some(Source::Kubelet)) => return Some(Source::Kubelet),
+            Ok(gauge) => gauges.push(gauge),
             Err(fault) => {
                 tracing::warn!("cannot read kube-controller-manager metrics: {fault}");
-                return None;
+                return by_flags;
             }
-        };
-        if source == Source::Kubelet {
-            return Some(source);
         }
-        together = Some(source);
     }
-    together
+    combine(&gauges, by_flags)
+}
+
+/// A standby runs no controllers, so it has no gauge. Only the flags show what it would do as the
+/// leader.
+fn combine(gauges: &[Option<Source>], by_flags: Option<Source>) -> Option<Source> {
+    let by_gauge = gauges.iter().flatten().next().copied();
+    if gauges.contains(&None) {
+        by_flags.or(by_gauge)
+    } else {
+        by_gauge.or(by_flags)
+    }
 }
 
 async fn read_one(controller: &Client) -> Result<Option<Source>, kube::Error> {
@@ -67,6 +75,17 @@ fn source(line: &str) -> Option<Source> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_standby_needs_no_gauge_but_its_flag_counts() {
+        let external = Some(Source::External);
+        let kubelet = Some(Source::Kubelet);
+        assert_eq!(combine(&[None, external, None], None), external);
+        assert_eq!(combine(&[None, external], kubelet), kubelet);
+        assert_eq!(combine(&[external], kubelet), external);
+        assert_eq!(combine(&[None, None], None), None);
+        assert_eq!(combine(&[], external), external);
+    }
 
     #[test]
     fn the_source_whose_value_is_one_counts() {

@@ -158,10 +158,7 @@ impl RegimeTask {
             }
         };
         Controller {
-            // The metric takes precedence over the flag.
-            source: gauge::read(&self.context.clients.controllers)
-                .await
-                .or(by_flags.source),
+            source: gauge::read(&self.context.clients.controllers, by_flags.source).await,
             ..by_flags
         }
     }
