@@ -104,3 +104,14 @@ async fn a_client_that_stays_pending_is_left_out_after_a_minute() {
     assert_eq!(workload.pending(since).await.unwrap(), None);
     assert_eq!(Vec::from_iter(workload.clients()), [(1, "a")]);
 }
+
+#[tokio::test]
+async fn a_full_quota_for_pods_with_or_without_a_deadline_leaves_no_pod_out() {
+    for admits_deadline in [true, false] {
+        let cluster =
+            admitting(move |pod| pod["spec"]["activeDeadlineSeconds"].is_u64() == admits_deadline);
+        let mut workload = workload(&cluster);
+        workload.create(LIFETIME).await.unwrap();
+        assert!(workload.left_out.is_empty());
+    }
+}
