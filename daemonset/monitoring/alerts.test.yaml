@@ -1273,6 +1273,43 @@ tests:
       - eval_time: 15m
         alertname: SwimletViewsDiffer
         exp_alerts: []
+  - name: "SwimletLeaderOverloaded: the leader is throttled"
+    interval: 30s
+    input_series:
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
+        values: "1x8"
+      - series: swimlet_aggregator_leader{cluster="east",instance="b"}
+        values: "0x8"
+      - series: swimlet_aggregator_late_ratio{cluster="east",instance="a"}
+        values: "0x4 0.7x3"
+      - series: swimlet_aggregator_late_ratio{cluster="east",instance="b"}
+        values: "0x8"
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: SwimletLeaderOverloaded
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: "east"
+            exp_annotations:
+              summary: "The leading aggregator is short of CPU"
+              description: "It runs late for over a quarter of the time, which delays marks. Remove any CPU limit from the aggregators, and raise their CPU request."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletleaderoverloaded"
+  - name: "SwimletLeaderOverloaded: one brief stall, and a throttled standby"
+    interval: 30s
+    input_series:
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
+        values: "1x8"
+      - series: swimlet_aggregator_leader{cluster="east",instance="b"}
+        values: "0x8"
+      - series: swimlet_aggregator_late_ratio{cluster="east",instance="a"}
+        values: "0.1x7 0.7"
+      - series: swimlet_aggregator_late_ratio{cluster="east",instance="b"}
+        values: "0.7x8"
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: SwimletLeaderOverloaded
+        exp_alerts: []
   - name: "SwimletMembersStarved: an agent gets no CPU"
     interval: 30s
     input_series:

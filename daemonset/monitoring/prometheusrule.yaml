@@ -428,6 +428,19 @@ spec:
             summary: "Mesh members disagree on the number of live members by {{ $value }}"
             description: "The mesh is partitioned, or some members are not receiving membership updates."
             runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletviewsdiffer"
+        - alert: SwimletLeaderOverloaded
+          expr: |-
+            max by (cluster) (
+              swimlet_aggregator_late_ratio
+              and on (cluster, instance) swimlet_aggregator_leader == 1
+            ) > 0.25
+          for: 1m
+          labels:
+            severity: warning
+          annotations:
+            summary: "The leading aggregator is short of CPU"
+            description: "It runs late for over a quarter of the time, which delays marks. Remove any CPU limit from the aggregators, and raise their CPU request."
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletleaderoverloaded"
         - alert: SwimletMembersStarved
           expr: |-
             count by (cluster) (swimlet_mesh_local_health > 4)

@@ -41,6 +41,7 @@ use super::units::NAMES_MAX;
 use super::{Aggregator, view};
 use swimlet_api::v1;
 use swimlet_api::v1::live::Head;
+use swimlet_api::v1::load::Load;
 use swimlet_member::handle::Handle;
 
 /// The state that the handlers share.
@@ -56,6 +57,7 @@ pub(crate) struct Sources {
     pub(crate) ca_rotation: watch::Receiver<Option<String>>,
     /// Every setting with its value and its source.
     pub(crate) settings: Value,
+    pub(crate) load: watch::Receiver<Load>,
     pub(crate) live_cache: Arc<LiveCache>,
     pub(crate) networks: Networks,
     pub(crate) recorder: Arc<Mutex<Recorder>>,
@@ -64,7 +66,7 @@ pub(crate) struct Sources {
 }
 
 impl Sources {
-    /// The sources of `aggregator`, with no settings to show and no CA rotation.
+    /// The sources of `aggregator`, with no settings to show, no CA rotation and no measured load.
     pub(crate) fn new(
         aggregator: &Aggregator,
         identity: Identity,
@@ -80,6 +82,7 @@ impl Sources {
             queries: aggregator.queries.clone(),
             ca_rotation: watch::Sender::new(None).subscribe(),
             settings: Value::Object(serde_json::Map::new()),
+            load: watch::Sender::default().subscribe(),
             live_cache: Arc::new(LiveCache::new(aggregator.member.clock())),
             networks,
             recorder: Arc::default(),
@@ -108,6 +111,7 @@ pub(super) fn router(sources: Sources, auth: Authorizer) -> Router {
         .route("/v1/nodes/{name}", get(node))
         .route("/v1/verdicts", get(verdicts))
         .route("/v1/election", get(election))
+        .route("/v1/load", get(load))
         .route("/v1/reverts", get(reverts))
         .route("/v1/history", get(history))
         .route("/v1/live", get(live))
@@ -317,6 +321,11 @@ async fn election(State(sources): State<Sources>) -> Response {
     let mut view = v1::election::Election::default();
     view.error = sources.edge.election_error();
     Json(view).into_response()
+}
+
+/// Needs neither the judge nor the member, which may be too busy to answer.
+async fn load(State(sources): State<Sources>) -> Json<Load> {
+    Json(*sources.load.borrow())
 }
 
 async fn reverts(State(sources): State<Sources>) -> Response {

@@ -18,6 +18,7 @@ fn the_reference_page_describes_the_types() {
         generator.subschema_for::<v1::network::Network>(),
         generator.subschema_for::<v1::connections::Connections>(),
         generator.subschema_for::<v1::election::Election>(),
+        generator.subschema_for::<v1::load::Load>(),
         generator.subschema_for::<v1::reverts::Reverts>(),
         generator.subschema_for::<v1::endpoints::Endpoints>(),
         generator.subschema_for::<v1::delays::Delays>(),

@@ -12,6 +12,7 @@ pub mod election;
 pub mod endpoints;
 pub mod history;
 pub mod live;
+pub mod load;
 pub mod network;
 pub mod reverts;
 

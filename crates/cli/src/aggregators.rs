@@ -203,6 +203,18 @@ impl Discovery {
         })
     }
 
+    /// Returns the pod that reports as the leader. Otherwise returns the one that holds the Lease,
+    /// which may be too busy to return its status.
+    pub(super) fn leader(&self) -> Option<&AggregatorPod> {
+        let pods = || self.aggregators.iter();
+        let reporting = pods().find(|pod| pod.status.as_ref().is_some_and(|status| status.leads));
+        reporting.or_else(|| {
+            let lease = self.lease.as_ref().filter(|lease| lease.is_held())?;
+            let (node, _) = lease.holder.rsplit_once('_')?;
+            pods().find(|pod| pod.node == node)
+        })
+    }
+
     /// Whether the aggregator pods were listed, and there are none.
     pub(super) fn found_no_pods(&self) -> bool {
         self.aggregators.is_empty() && !self.errors.iter().any(|it| it.starts_with(UNLISTED))
@@ -241,6 +253,17 @@ impl Discovery {
         responses
             .map(|response| response.map_err(|error| error.why))
             .collect()
+    }
+
+    /// Queries one aggregator; `None` if that fails.
+    pub(super) async fn query_pod<T: DeserializeOwned>(
+        &self,
+        cluster: &Cluster,
+        pod: &AggregatorPod,
+        path: &str,
+    ) -> Option<T> {
+        let token = self.token.as_deref()?;
+        query(cluster, pod, Some(token), path).await.ok()
     }
 
     /// Queries the aggregator that [`Self::best`] selects.

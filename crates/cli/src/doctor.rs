@@ -7,6 +7,7 @@ mod admission;
 mod brief_outages;
 mod checks;
 mod cleaners;
+mod cpu_limit;
 mod election;
 mod endpoints;
 mod facts;

@@ -25,6 +25,7 @@ mod mock_server;
 mod network;
 mod objects;
 mod oidc;
+mod overload;
 mod pages;
 mod requests;
 mod status;

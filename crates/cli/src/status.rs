@@ -11,6 +11,7 @@ use super::aggregators::{self, AggregatorPod, Discovery};
 use super::cluster::Cluster;
 use super::down::{Down, is_down, is_unchecked};
 use super::fencing::{self, Fence};
+use super::overload::Overload;
 use super::requests::{self, is_suspect};
 use super::text::{Page, Tone, age, as_u64, count};
 use crate::config::Output;
@@ -43,6 +44,8 @@ struct Overview {
     down_unmarked: BTreeSet<String>,
     /// The aggregators whose certificate has expired by the API server's clock.
     expired_certificates: Vec<String>,
+    /// Set while the leader is overloaded.
+    overload: Option<Overload>,
 }
 
 impl Overview {
@@ -67,6 +70,7 @@ impl Overview {
             down_unchecked: unchecked.map(|node| node.name.clone()).collect(),
             down_unmarked: unmarked.unwrap_or_default(),
             expired_certificates: Vec::new(),
+            overload: None,
             discovery,
             nodes,
             fences,
@@ -101,6 +105,7 @@ pub(super) async fn run(cluster: &Cluster, output: Output) -> ExitCode {
     }
     let overview = Overview {
         expired_certificates: expired_certificates(&discovery, cluster.now()),
+        overload: Overload::of_leader(cluster, &discovery).await,
         ..Overview::new(discovery, nodes, fences, down)
     };
     super::print(output, &overview, || page(&overview));
@@ -143,6 +148,9 @@ fn page(overview: &Overview) -> Page {
     }
     let (state, tone) = state(overview);
     page.row("State", &state, tone);
+    if let Some(overload) = &overview.overload {
+        page.row("CPU", &overload.to_string(), Tone::Bad);
+    }
     leader(&mut page, discovery);
     if let Some(status) = best {
         show_marking(&mut page, status);
@@ -159,6 +167,10 @@ fn page(overview: &Overview) -> Page {
 /// status page uses the same terms.
 fn state(overview: &Overview) -> (String, Tone) {
     let best = overview.discovery.best();
+    if overview.overload.is_some() && !best.is_some_and(|status| status.leads) {
+        let text = "Degraded: the leader is too busy to report its state";
+        return (text.to_owned(), Tone::Bad);
+    }
     let in_tree = remaining_detection(best);
     let Some(status) = best else {
         if overview.discovery.may_have_leader() {

@@ -146,6 +146,7 @@ catalogue! {
     SELF_CHECK = Agents Gauge "swimlet_agent_check_passing" { "check": &["kubelet_healthz", "kubelet_port", "api", "proof"] } "1 if the agent's local check passes; 0 if it fails or is not configured. `proof` runs only while node Leases are slow or off.";
     QUEUE_DROPS = All Counter "swimlet_queue_dropped_total" { "queue": QUEUES } "Items dropped because an internal queue was full.";
     LEADER = Aggregators Gauge "swimlet_aggregator_leader" {} "1 if this aggregator holds the leader election Lease, otherwise 0.";
+    LATE_RATIO = Aggregators Gauge "swimlet_aggregator_late_ratio" {} "Share of the last 30 s in which this aggregator ran over 20 ms late.";
     NODES = Aggregators Gauge "swimlet_nodes" { "verdict": STANDINGS } "Nodes by verdict. Use the leader's values; those of other aggregators lag.";
     DECISIONS = Aggregators Counter "swimlet_decisions_total" { "verdict": VERDICTS } "Decisions about nodes, by verdict, except those to mark only pods.";
     WRITES = Aggregators Counter "swimlet_condition_writes_total" { "outcome": &["written", "would_write", "pods_only", "would_mark_pods", "aged", "superseded", "conflict", "gone", "failed"] } "Decisions to mark a node or only its pods, by outcome.";

@@ -4,6 +4,7 @@
 mod admission;
 mod brief_outages;
 mod cleaners;
+mod cpu;
 mod fencing;
 mod history;
 mod leader;
@@ -62,6 +63,7 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
     checks.extend(user_permissions(facts));
     checks.extend(workloads::checks(facts));
     checks.extend(workloads::startup(facts));
+    checks.extend(cpu::checks(facts));
     checks.push(aggregators(facts));
     let is_installed = !facts.workloads.lacks_aggregators || !facts.discovery.found_no_pods();
     checks.extend(is_installed.then(|| leader::check(facts)));
@@ -98,9 +100,10 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
     checks.extend(policies::policies(status));
     checks.extend(network::receive_buffers(facts, status));
     checks.extend(brief_outages::check(facts));
-    // A node that is down is no reason to stay in observe mode.
+    // Neither a node that is down nor a late mark is a reason to stay in observe mode.
     let allows_enforce = |check: &Check| match check.name {
         NODES => check.health != Health::Unknown,
+        cpu::NAME => true,
         _ => check.health == Health::Ok,
     };
     let may_enforce = checks.iter().all(allows_enforce);

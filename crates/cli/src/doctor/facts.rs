@@ -27,6 +27,7 @@ use super::rollouts::{self, BlockedRollout};
 use super::workloads::{Workloads, last_seen};
 use crate::down::Down;
 use crate::objects::ZONE_LABEL;
+use crate::overload::Overload;
 use crate::pages;
 use swimlet_api::v1;
 
@@ -62,6 +63,7 @@ pub(super) struct Facts {
     pub(super) renewed: Option<bool>,
     /// What keeps the aggregators from leading, if none does.
     pub(super) election_errors: BTreeSet<String>,
+    pub(super) overload: Option<Overload>,
     pub(super) nodes: Option<Vec<NodeFacts>>,
     pub(super) verdicts: Option<v1::Verdicts>,
     /// `None` if no aggregator returned its view of the nodes.
@@ -154,6 +156,7 @@ impl Facts {
             now: cluster.now(),
             ahead_s: cluster.ahead_s,
             election_errors: super::election::errors(cluster, &discovery).await,
+            overload: Overload::of_leader(cluster, &discovery).await,
             pod_network: crate::network::pod_network(cluster, &discovery).await,
             reverts: discovery.query_all(cluster, "reverts").await,
             cleaners: Cleaners::gather(cluster, &discovery).await,

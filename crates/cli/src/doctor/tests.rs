@@ -16,6 +16,7 @@ use swimlet_api::v1;
 mod admission;
 mod brief_outages;
 mod cleaners;
+mod cpu;
 mod endpoints;
 mod fencing;
 mod history;

@@ -1,4 +1,5 @@
-//! Reads swimlet's workloads, and finds those whose pods the API server rejects or that do not run.
+//! Reads swimlet's workloads, and finds those whose pods the API server rejects, that do not run, or
+//! that have a CPU limit.
 //!
 //! An Event outlives its cause by up to an hour, so a workload's status decides whether a rejection
 //! still holds.
@@ -11,6 +12,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, Event, Namespace, Pod};
 use kube::{Api, ResourceExt};
 
 use crate::cluster::Cluster;
+use crate::doctor::cpu_limit::CpuLimit;
 use crate::doctor::pod_fault::{PodFault, Stage, node_of};
 use crate::pages;
 
@@ -23,6 +25,8 @@ pub(super) struct Workloads {
     pub(super) rejections: Vec<Rejection>,
     /// The pods that do not run, by the name of their workload.
     pub(super) faulty_pods: BTreeMap<String, Vec<FaultyPod>>,
+    /// The number of pods with each limit.
+    pub(super) cpu_limits: BTreeMap<CpuLimit, u64>,
     /// The workloads that still have pods of an earlier revision.
     pub(super) rolling_out: BTreeSet<String>,
     /// Whether the aggregators' Deployment is known not to exist.
@@ -70,28 +74,49 @@ impl Workloads {
         let mut sets = Vec::new();
         let add = |set: DaemonSet| sets.push(set);
         drop(pages::each(cluster, &path("daemonsets"), None, add).await);
-        let progress = deployments.iter().filter_map(Progress::of_deployment);
-        let progress = Vec::from_iter(progress.chain(sets.iter().filter_map(Progress::of_set)));
-        let mut faulty_pods = BTreeMap::new();
-        // The agents' pods are many, so they are listed only if a pod is missing.
-        if progress.iter().any(|it| it.lacks_ready_pods) {
-            faulty_pods = list_faulty_pods(cluster).await;
-        }
-        let rolling_out = progress.into_iter().filter(|it| it.has_old_pods);
-        let rolling_out = rolling_out.map(|it| it.name).collect();
+        let rolling_out = rolling_out(&deployments, &sets);
         for set in sets.into_iter().filter(lacks_pods) {
             rejections.extend(of_daemon_set(cluster, set).await);
         }
         rejections.retain(|rejection| rejection.name.starts_with("swimlet-"));
         let maps = Api::namespaced(cluster.client.clone(), &cluster.namespace);
-        Self {
+        let mut workloads = Self {
             deployments,
             config_map: cluster.call(maps.get("swimlet")).await.ok(),
             rejections,
-            faulty_pods,
             rolling_out,
             lacks_aggregators: listed.is_ok() && !has_aggregators,
             is_terminating: !has_aggregators && is_terminating(cluster).await,
+            ..Self::default()
+        };
+        let pods = format!("/api/v1/namespaces/{}/pods", cluster.namespace);
+        let not_ended = "status.phase!=Failed,status.phase!=Succeeded";
+        drop(
+            pages::each(cluster, &pods, Some(not_ended), |pod| {
+                workloads.add_pod(&pod)
+            })
+            .await,
+        );
+        workloads
+    }
+
+    fn add_pod(&mut self, pod: &Pod) {
+        let label = |key: &str| pod.labels().get(key).map(String::as_str);
+        let is_current = label("app.kubernetes.io/name") == Some("swimlet")
+            && pod.metadata.deletion_timestamp.is_none();
+        let Some(component) = label("app.kubernetes.io/component").filter(|_| is_current) else {
+            return;
+        };
+        if let Some(fault) = PodFault::of(pod) {
+            let pods = self.faulty_pods.entry(format!("swimlet-{component}"));
+            pods.or_default().push(FaultyPod {
+                name: pod.name_any(),
+                node: node_of(pod).cloned(),
+                fault,
+            });
+        }
+        if let Some(limit) = CpuLimit::of(pod, component) {
+            *self.cpu_limits.entry(limit).or_default() += 1;
         }
     }
 
@@ -111,55 +136,17 @@ impl Workloads {
     }
 }
 
-/// What the status of a Deployment or DaemonSet says about its pods.
-struct Progress {
-    name: String,
-    lacks_ready_pods: bool,
-    has_old_pods: bool,
-}
-
-impl Progress {
-    fn of_deployment(deployment: &Deployment) -> Option<Self> {
+fn rolling_out(deployments: &[Deployment], sets: &[DaemonSet]) -> BTreeSet<String> {
+    let deployments = deployments.iter().filter_map(|deployment| {
         let status = deployment.status.as_ref()?;
-        Some(Self {
-            name: deployment.name_any(),
-            lacks_ready_pods: status.unavailable_replicas > Some(0),
-            has_old_pods: status.updated_replicas.unwrap_or(0) < status.replicas.unwrap_or(0),
-        })
-    }
-
-    fn of_set(set: &DaemonSet) -> Option<Self> {
+        (status.updated_replicas.unwrap_or(0) < status.replicas?).then(|| deployment.name_any())
+    });
+    let sets = sets.iter().filter_map(|set| {
         let status = set.status.as_ref()?;
         let updated = status.updated_number_scheduled.unwrap_or(0);
-        Some(Self {
-            name: set.name_any(),
-            lacks_ready_pods: status.number_ready < status.desired_number_scheduled,
-            has_old_pods: updated < status.current_number_scheduled,
-        })
-    }
-}
-
-async fn list_faulty_pods(cluster: &Cluster) -> BTreeMap<String, Vec<FaultyPod>> {
-    let mut faulty = BTreeMap::<_, Vec<_>>::new();
-    let add = |pod: Pod| {
-        let label = |key: &str| pod.labels().get(key).map(String::as_str);
-        if label("app.kubernetes.io/name") == Some("swimlet")
-            && pod.metadata.deletion_timestamp.is_none()
-            && let Some(component) = label("app.kubernetes.io/component")
-            && let Some(fault) = PodFault::of(&pod)
-        {
-            let pods = faulty.entry(format!("swimlet-{component}")).or_default();
-            pods.push(FaultyPod {
-                name: pod.name_any(),
-                node: node_of(&pod).cloned(),
-                fault,
-            });
-        }
-    };
-    let path = format!("/api/v1/namespaces/{}/pods", cluster.namespace);
-    let not_ended = "status.phase!=Failed,status.phase!=Succeeded";
-    drop(pages::each(cluster, &path, Some(not_ended), add).await);
-    faulty
+        (updated < status.current_number_scheduled).then(|| set.name_any())
+    });
+    deployments.chain(sets).collect()
 }
 
 async fn is_terminating(cluster: &Cluster) -> bool {

@@ -314,7 +314,9 @@ impl Night {
         self.is_quiet().await;
     }
 
+    /// The aggregators first get too little CPU time, and then no member gets any.
     async fn all_members_hang(&mut self) {
+        self.throttle_until_it_fires().await;
         self.mesh.stop_aggregators();
         for index in 0..NODES {
             self.mesh.stop_agent(index);
@@ -370,6 +372,24 @@ impl Night {
             api.create(&PostParams::default(), &pod).await.unwrap();
             api.patch_status(&name, &params, &ready).await.unwrap();
         }
+    }
+
+    async fn throttle_until_it_fires(&mut self) {
+        let alert = "SwimletLeaderOverloaded";
+        let fired = eventually(SOON, alert, async || {
+            self.mesh.stop_aggregators();
+            // Shorter than the timeout of a scrape.
+            tokio::time::sleep(Duration::from_millis(500)).await;
+            self.mesh.continue_aggregators();
+            Ok(self
+                .prometheus
+                .firing()
+                .await?
+                .contains(alert)
+                .then_some(()))
+        });
+        fired.await.unwrap();
+        self.fired.insert(alert);
     }
 
     async fn restart_until_it_fires(&mut self, index: usize) {

@@ -12,6 +12,7 @@ mod endpoints;
 mod fencing;
 mod history;
 mod network;
+mod overload;
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};

@@ -272,6 +272,7 @@ fn api(names: &mut Names) {
         ("/v1/live", populated::<v1::live::Update>()),
         ("/v1/network", populated::<v1::network::Network>()),
         ("/v1/election", populated::<v1::election::Election>()),
+        ("/v1/load", populated::<v1::load::Load>()),
         ("/v1/reverts", populated::<v1::reverts::Reverts>()),
         ("/v1/endpoints", populated::<v1::endpoints::Endpoints>()),
         (
