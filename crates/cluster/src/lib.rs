@@ -16,7 +16,8 @@
 //! | [`tasks`] | running all of these behind one [`KubeClient::run`] |
 //!
 //! The parts that decide do no I/O, so that the simulator can drive them: [`election::Election`],
-//! [`connection::health`], [`watches::regime::Observer`] and the rules of [`writes::writer`].
+//! [`connection::health`], [`watches::regime::Observer`], and the rules of [`writes::writer`] and
+//! [`writes::pods`].
 //!
 //! swimlet never writes a node's Lease, a taint, `Ready=True` or `lastHeartbeatTime`.
 

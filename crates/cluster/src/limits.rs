@@ -1,5 +1,7 @@
 //! The limits that several modules share.
 
+use std::time::Duration;
+
 /// The maximum number of Nodes tracked, equal to the judge's limit. Further Nodes are counted but
 /// not monitored.
 pub const NODES_MAX: usize = swimlet_verdict::constants::NODES_MAX;
@@ -19,3 +21,6 @@ pub const REQUESTS_AT_ONCE: usize = 8;
 /// Concurrent requests for a failed control-plane node's endpoints. A Service takes three, so a
 /// hundred Services take under a second while a request takes 20 ms.
 pub(crate) const ENDPOINT_REQUESTS_AT_ONCE: usize = 8;
+/// The longest Retry-After that is honoured. Otherwise a proxy that asks for a day would disable
+/// swimlet for a day; the caller retries after this and may be delayed again.
+pub const RETRY_AFTER_MAX: Duration = Duration::from_secs(120);

@@ -32,6 +32,7 @@ use crate::watches::{leases, mode_switch, policy_watch, regime};
 use crate::writes::events::{EventSink, NoticeRecorder};
 use crate::writes::pod_network::{self, PodNetwork};
 use crate::writes::pods::PodSelectors;
+use crate::writes::pods::shared::SharedMarks;
 use crate::writes::writer::deadlines::Deadlines;
 use crate::writes::{endpoints, pods, writer};
 
@@ -105,8 +106,10 @@ impl KubeClient {
             backlog.subscribe(),
             Arc::clone(&stats.events),
         );
+        let store = Arc::new(NodeStore::new(config.mode));
         let context = Arc::new(Context {
-            store: Arc::new(NodeStore::new(config.mode)),
+            pod_marks: SharedMarks::following(&store, config.seed.wrapping_add(3)),
+            store,
             authority: Authority::new(status.leadership.subscribe(), status.pause.subscribe()),
             clients,
             config,
@@ -157,7 +160,8 @@ impl KubeClient {
         self.add("policies", policies);
         let (decisions, task) = writer::task(context, &stats.writer, deadlines);
         self.add("writer", task);
-        self.add("pod marker", pods::task(context, &stats.pods));
+        let task = pods::run(Arc::clone(context), Arc::clone(&stats.pods));
+        self.add("pod marker", task);
         let (regime, task) = regime::task(context);
         self.add("regime", task);
         let (lease_reads, task) = leases::task(context, regime.clone(), &stats.leases);
@@ -180,6 +184,7 @@ impl KubeClient {
         self.add("relay", relay(context.out.clone(), status.clone()));
         KubeClientHandle {
             store: Arc::clone(&context.store),
+            pod_marks: Arc::clone(&context.pod_marks),
             connections: context.clients.generation.clone(),
             recorder,
             is_rolled_back: Arc::clone(&context.is_rolled_back),

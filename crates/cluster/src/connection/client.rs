@@ -17,11 +17,11 @@ use kube::{Client, Config};
 
 pub use self::connect::{Race, SILENT_AFTER, TCP_RACE, TLS_RACE};
 use self::middleware::Middleware;
-pub use self::middleware::RETRY_AFTER_MAX;
 use self::pool::Pool;
 pub(crate) use self::pool::{Aborted, Generation};
 pub use self::pool::{FINISH_WITHIN, HUNG_AFTER};
 use crate::connection::kubeconfig;
+pub use crate::limits::RETRY_AFTER_MAX;
 use crate::limits::{
     ENDPOINT_REQUESTS_AT_ONCE, NODES_AT_ONCE, PODS_AT_ONCE, READS_AT_ONCE, REQUESTS_AT_ONCE,
     WRITES_AT_ONCE,

@@ -14,6 +14,7 @@ use crate::tasks::config::KubeClientConfig;
 use crate::watches::store::NodeStore;
 use crate::writes::endpoint_queue::EndpointQueue;
 use crate::writes::events::EventSink;
+use crate::writes::pods::shared::SharedMarks;
 
 /// The context that each module's `task` function builds its task from.
 pub(crate) struct Context {
@@ -21,6 +22,7 @@ pub(crate) struct Context {
     /// Its mode is only the default. A Node's mode comes from `store`.
     pub(crate) config: KubeClientConfig,
     pub(crate) store: Arc<NodeStore>,
+    pub(crate) pod_marks: Arc<SharedMarks>,
     pub(crate) authority: Authority,
     pub(crate) events: EventSink,
     pub(crate) endpoints: Arc<EndpointQueue>,

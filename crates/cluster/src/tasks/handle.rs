@@ -19,6 +19,7 @@ use crate::watches::regime::RegimeReport;
 use crate::watches::store::NodeStore;
 use crate::writes::endpoint_queue::EndpointQueue;
 use crate::writes::events::{EventStats, NoticeRecorder};
+use crate::writes::pods::shared::SharedMarks;
 use crate::writes::pods::{PodSelectors, PodStats};
 use crate::writes::writer::{Queue, WriterStats};
 
@@ -27,6 +28,7 @@ use crate::writes::writer::{Queue, WriterStats};
 pub struct KubeClientHandle {
     pub(crate) decisions: Arc<Queue>,
     pub(crate) store: Arc<NodeStore>,
+    pub(crate) pod_marks: Arc<SharedMarks>,
     pub(crate) connections: Generation,
     pub(crate) lease_reads: LeaseReadQueue,
     pub(crate) requests: RequestQueue,

@@ -23,6 +23,7 @@ use crate::connection::fault::Fault;
 use crate::objects::pools::{self, PolicyDefaults, PoolSummary, Pools};
 use crate::tasks::context::Context;
 use crate::watches::list_watch::{Collection, Event, Failure, ListWatch, Watched};
+use crate::writes::pods::machine::Outage;
 
 /// The longest delay between attempts while the CRD or the permission is missing.
 const UNAVAILABLE_RETRY_MAX: Duration = Duration::from_secs(30);
@@ -182,7 +183,13 @@ fn apply(
 ) -> Vec<(NodeLivenessPolicy, PoolSummary)> {
     let store = &context.store;
     let policies: Vec<_> = known.policies.values().cloned().collect();
-    let summaries = pools::summarize(&policies, store.labels_and_marks());
+    let nodes = std::iter::once_with(|| store.all()).flatten();
+    let nodes = nodes.filter_map(|node| {
+        let labels = store.labels(&node)?;
+        let marks = context.pod_marks.lock();
+        Some((labels, marks.outage(&node).is_some_and(Outage::is_own_mark)))
+    });
+    let summaries = pools::summarize(&policies, nodes);
     let pools = Pools::new(&policies, defaults);
     if pools != *applied {
         store.set_resolver(pools.clone().into_resolver());

@@ -1,32 +1,24 @@
 //! The Node store: what this aggregator knows about each Node.
 //!
-//! The Node watch writes it, and the other tasks read it or subscribe to its changes. The writer
-//! adds its own marks, so that pods need not wait for the watch. The pod marker works from the store
-//! and not from a queue of writes, so a new leader finishes what its predecessor left.
+//! The Node watch writes it, and the other tasks read it or subscribe to its changes.
 //!
-//! The store does no I/O. It keeps a summary of each Node and not the object; policies, holds and
-//! outages, which many Nodes lack, are boxed.
+//! The store does no I/O. It keeps a summary of each Node and not the object; policies and holds,
+//! which many Nodes lack, are boxed.
 
-mod endpoints;
 mod hosts;
 mod labels;
-mod outage;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Mutex;
 
 use jiff::Timestamp;
 use swimlet_protocol::{NodeName, lock};
-use swimlet_verdict::{Decision, NodeRef, NodeSeen, NodeUid, Policy};
-use tokio::sync::{Notify, watch};
-use tokio::time::Instant;
+use swimlet_verdict::{NodeRef, NodeSeen, NodeUid, Policy};
+use tokio::sync::watch;
 
 use self::labels::{InternedLabels, Interner};
-use self::outage::OutageState;
-pub use self::outage::SPARED_FOR;
-pub(crate) use self::outage::{Outage, Pods};
 use crate::Mode;
 use crate::limits::NODES_MAX;
 use crate::objects::hold::Hold;
@@ -68,7 +60,6 @@ pub(crate) struct NodeStore {
     initial_mode: Mode,
     state: Mutex<State>,
     subscribers: Mutex<Vec<Subscriber>>,
-    outages_changed: Notify,
     modes: watch::Sender<Mode>,
 }
 
@@ -96,7 +87,6 @@ struct Entry {
     addresses: Box<[IpAddr]>,
     policy: Option<Box<Policy>>,
     hold: Option<Box<HoldState>>,
-    outage: Option<Box<OutageState>>,
 }
 
 #[derive(Debug)]
@@ -115,7 +105,6 @@ impl NodeStore {
             initial_mode,
             state: Mutex::default(),
             subscribers: Mutex::default(),
-            outages_changed: Notify::new(),
             modes: watch::Sender::new(initial_mode),
         }
     }
@@ -145,13 +134,7 @@ impl NodeStore {
         entry.heartbeat = ready.and_then(|ready| ready.heartbeat);
         entry.boot_id = view.boot_id();
         entry.has_request = view.has_request();
-        let hold_changed = entry.set_hold(seen, view);
-        let outage = ready.and_then(|ready| Outage::new(&seen.node, ready));
-        // The judge ends an outage that rests on its decision, unless the Node becomes Unknown.
-        let keeps = outage.is_none() && entry.outage.as_ref().is_some_and(|it| it.is_pods_only());
-        if (!keeps && entry.set_outage(outage)) || (hold_changed && entry.outage.is_some()) {
-            self.outages_changed.notify_one();
-        }
+        entry.set_hold(seen, view);
         state.interner.assign(&mut entry.labels, view.labels());
         entry.addresses = view.listed_addresses().into_iter().collect();
         if self.set_policy(entry, policy) {
@@ -171,9 +154,6 @@ impl NodeStore {
             state.interner.assign(&mut entry.labels, &Labels::new());
             state.policy_changes.remove(&node.name);
             self.set_policy(&mut entry, None);
-            if entry.outage.is_some() {
-                self.outages_changed.notify_one();
-            }
         }
         drop(state);
         self.publish(Change::Removed(node, presence));
@@ -286,18 +266,8 @@ impl NodeStore {
         }
     }
 
-    /// Yields each Node's labels, and whether swimlet has marked it. The lock is taken for each Node.
-    pub(crate) fn labels_and_marks(&self) -> impl Iterator<Item = (Labels, bool)> {
-        let nodes = std::iter::once_with(|| self.all()).flatten();
-        nodes.filter_map(|node| {
-            let mut state = lock(&self.state);
-            let entry = state.get(&node)?;
-            let is_marked = entry
-                .outage
-                .as_ref()
-                .is_some_and(|it| it.outage.set_by_swimlet);
-            Some((entry.labels.to_map(), is_marked))
-        })
+    pub(crate) fn labels(&self, node: &NodeRef) -> Option<Labels> {
+        Some(lock(&self.state).get(node)?.labels.to_map())
     }
 
     /// Resolves the policy of a Node that was read live, and may be newer than the stored one.
@@ -346,162 +316,8 @@ impl NodeStore {
         if mode != self.mode_of(old.as_deref()) {
             // There are two modes, so one of these is `Enforce`.
             self.modes.send_replace(Mode::Enforce);
-            self.outages_changed.notify_one();
         }
         old != entry.policy
-    }
-}
-
-/// Outages.
-impl NodeStore {
-    /// Records that swimlet has just marked this Node, unless the watch has seen it go.
-    pub(crate) fn marked(&self, node: &NodeRef, transition: Option<i64>) {
-        let outage = Outage {
-            node: node.clone(),
-            transition,
-            set_by_swimlet: true,
-            decision: None,
-        };
-        let mut state = lock(&self.state);
-        if state
-            .get(node)
-            .is_some_and(|it| it.set_outage(Some(outage)))
-        {
-            self.outages_changed.notify_one();
-        }
-    }
-
-    /// Starts marking pods on a decision, unless the Node has become Unknown.
-    pub(crate) fn begin_pod_mark(&self, decision: &Decision) {
-        let outage = Outage {
-            node: decision.node.clone(),
-            transition: None,
-            set_by_swimlet: false,
-            decision: Some(Arc::new(decision.clone())),
-        };
-        if let Some(entry) = lock(&self.state).get(&decision.node)
-            && entry.outage.as_ref().is_none_or(|it| it.is_pods_only())
-            && entry.set_outage(Some(outage))
-        {
-            self.outages_changed.notify_one();
-        }
-    }
-
-    /// Ends what [`Self::begin_pod_mark`] started.
-    pub(crate) fn end_pod_mark(&self, node: &NodeRef) {
-        if let Some(entry) = lock(&self.state).get(node)
-            && entry.outage.take_if(|it| it.is_pods_only()).is_some()
-        {
-            self.outages_changed.notify_one();
-        }
-    }
-
-    /// Renews each decision to mark pods that `is_current`, and ends the others.
-    pub(crate) fn confirm_pod_marks(&self, mut is_current: impl FnMut(&NodeRef) -> bool) {
-        // The callback runs without the lock.
-        for node in self.select(OutageState::is_pods_only, |it| it.node.clone()) {
-            if !is_current(&node) {
-                self.end_pod_mark(&node);
-            } else if let Some(state) = lock(&self.state).outage(&node) {
-                state.confirmed = Instant::now();
-            }
-        }
-    }
-
-    /// Asks `is_unreachable` about each unfinished Node with another writer's Unknown.
-    pub(crate) fn confirm(&self, is_unreachable: impl FnMut(&NodeRef) -> bool) {
-        // The callback runs without the lock.
-        let mut nodes = self.select(OutageState::awaits_verdict, |it| it.node.clone());
-        nodes.retain(is_unreachable);
-        let confirmed: BTreeSet<NodeUid> = nodes.into_iter().map(|node| node.uid).collect();
-        for entry in lock(&self.state).nodes.values_mut() {
-            if let Some(state) = &mut entry.outage {
-                self.set_unreachable(state, confirmed.contains(&entry.uid));
-            }
-        }
-    }
-
-    /// Records that the node's verdict is no longer `Unreachable`. This ends the marking under
-    /// another writer's Unknown, without waiting for the next [`Self::confirm`].
-    pub(crate) fn refute(&self, node: &NodeRef) {
-        if let Some(state) = lock(&self.state).outage(node) {
-            self.set_unreachable(state, false);
-        }
-    }
-
-    /// Leaves the Node's pods alone for [`SPARED_FOR`], once per outage, because the judge finds the
-    /// node alive although it is still Unknown.
-    pub(crate) fn spare(&self, node: &NodeRef) {
-        let wait_begins = lock(&self.state)
-            .outage(node)
-            .is_some_and(OutageState::spare);
-        if wait_begins {
-            tracing::info!(
-                node = %node.name,
-                wait_s = SPARED_FOR.as_secs(),
-                "the node's agent answers again; waiting for its kubelet before marking more pods",
-            );
-        }
-    }
-
-    /// Returns the end of the wait that [`Self::spare`] began, unless it is over.
-    pub(crate) fn spared_until(&self, node: &NodeRef) -> Option<Instant> {
-        lock(&self.state).outage(node)?.spared_until()
-    }
-
-    /// Records what a pass over the pods has found, unless the outage has ended since.
-    pub(crate) fn set_pods(&self, outage: &Outage, pods: Pods) {
-        if let Some(state) = lock(&self.state).outage(&outage.node)
-            && state.outage == *outage
-        {
-            state.pods = pods;
-        }
-    }
-
-    /// Returns the outages of failed Nodes that may still have Ready pods.
-    pub(crate) fn unfinished(&self) -> BTreeMap<NodeUid, Outage> {
-        let wanted = |state: &OutageState| state.is_failed() && state.pods != Pods::Done;
-        BTreeMap::from_iter(self.select(wanted, |it| (it.node.uid.clone(), it.clone())))
-    }
-
-    /// Returns the failed Nodes that are Unknown and whose pods are pending.
-    pub(crate) fn pending(&self) -> Vec<NodeRef> {
-        let wanted = |state: &OutageState| {
-            state.is_failed() && !state.is_pods_only() && state.pods == Pods::Pending
-        };
-        self.select(wanted, |it| it.node.clone())
-    }
-
-    /// Returns whether the Node is still failed with this outage, is in enforce mode, and is
-    /// neither held nor spared.
-    pub(crate) fn may_mark_pods(&self, outage: &Outage) -> bool {
-        lock(&self.state).get(&outage.node).is_some_and(|entry| {
-            let is_due = |it: &OutageState| {
-                it.outage == *outage && it.is_failed() && !it.is_spared() && !it.is_stale()
-            };
-            entry.outage.as_deref().is_some_and(is_due)
-                && entry.hold.is_none()
-                && self.mode_of(entry.policy.as_deref()) == Mode::Enforce
-        })
-    }
-
-    /// Returns when an outage, or the permission to mark its pods, may have changed since the last
-    /// call. One waiter at most.
-    pub(crate) async fn outages_changed(&self) {
-        self.outages_changed.notified().await;
-    }
-
-    fn set_unreachable(&self, state: &mut OutageState, unreachable: bool) {
-        if std::mem::replace(&mut state.unreachable, unreachable) != unreachable {
-            self.outages_changed.notify_one();
-        }
-    }
-
-    fn select<T>(&self, wanted: fn(&OutageState) -> bool, pick: fn(&Outage) -> T) -> Vec<T> {
-        self.collect(|_, entry| {
-            let state = entry.outage.as_deref().filter(|state| wanted(state))?;
-            Some(pick(&state.outage))
-        })
     }
 }
 
@@ -523,10 +339,6 @@ impl State {
         let entry = self.nodes.get_mut(&node.name);
         entry.filter(|entry| entry.uid == node.uid)
     }
-
-    fn outage(&mut self, node: &NodeRef) -> Option<&mut OutageState> {
-        self.get(node)?.outage.as_deref_mut()
-    }
 }
 
 impl Entry {
@@ -540,7 +352,6 @@ impl Entry {
             addresses: Box::default(),
             policy: None,
             hold: None,
-            outage: None,
         }
     }
 
@@ -551,9 +362,8 @@ impl Entry {
         }
     }
 
-    /// Returns whether the hold began or ended. `seen` decides that, so the store agrees with the
-    /// judge about a hold that expires at this instant.
-    fn set_hold(&mut self, seen: &NodeSeen, view: &NodeView) -> bool {
+    /// `seen` decides, so that the store agrees with the judge about a hold that expires just now.
+    fn set_hold(&mut self, seen: &NodeSeen, view: &NodeView) {
         let old = self.hold.take();
         let hold = view.annotated_hold().filter(|_| seen.hold);
         self.hold = hold.map(|hold| {
@@ -565,16 +375,6 @@ impl Entry {
                 hold,
             })
         });
-        old.is_some() != self.hold.is_some()
-    }
-
-    /// Returns whether the outage began, ended or was followed by another.
-    fn set_outage(&mut self, outage: Option<Outage>) -> bool {
-        let changed = self.outage.as_ref().map(|state| &state.outage) != outage.as_ref();
-        if changed {
-            self.outage = outage.map(|outage| Box::new(OutageState::new(outage)));
-        }
-        changed
     }
 }
 

@@ -29,7 +29,7 @@ use crate::connection::client::RETRY_AFTER_MAX;
 use crate::connection::fault::Fault;
 use crate::tasks::clock::sleep_until;
 use crate::tasks::context::Context;
-use crate::watches::store::Outage;
+use crate::writes::pods::machine::Outage;
 
 /// How long a running controller has to do the work itself. It needs about 0.1 s.
 const CONTROLLER_GRACE: Duration = Duration::from_millis(500);

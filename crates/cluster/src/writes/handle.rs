@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use swimlet_verdict::{Decision, Input, NodeRef, Notice, Policy, Verdict, WriteOutcome};
+use swimlet_verdict::{Decision, Input, NodeRef, Notice, Policy, WriteOutcome};
 
 use super::pods::PodSelectors;
 use super::writer::schedule::Submission;
@@ -43,20 +43,11 @@ impl KubeClientHandle {
     /// If the queue already holds the maximum number of Nodes; the error is the input to pass to
     /// the judge.
     pub fn submit(&self, submission: Submission) -> Result<(), Box<Input>> {
-        let decision = &submission.decision;
-        if decision.verdict != Verdict::Unreachable {
-            self.store.refute(&decision.node);
-        }
-        let is_alive = decision.verdict == Verdict::Alive;
-        let withdrawn = (decision.verdict.reason().is_none()).then(|| decision.node.clone());
+        let node = submission.decision.node.clone();
+        let verdict = submission.decision.verdict;
         let queued = self.decisions.put(submission);
         // After the withdrawal, so that an attempt in progress cannot start the marking again.
-        if let Some(node) = withdrawn {
-            self.store.end_pod_mark(&node);
-            if is_alive {
-                self.store.spare(&node);
-            }
-        }
+        self.pod_marks.decided(&node, verdict);
         queued.map_err(|decision| {
             Box::new(Input::Written {
                 node: decision.node,
@@ -70,20 +61,28 @@ impl KubeClientHandle {
     /// have Ready pods. Its pods are marked only while the latest answer is `true`, so call this
     /// regularly.
     pub fn confirm_unreachable(&self, is_unreachable: impl FnMut(&NodeRef) -> bool) {
-        self.store.confirm(is_unreachable);
+        let mut nodes = self.pod_marks.lock().awaiting_verdict();
+        nodes.retain(is_unreachable);
+        (self.pod_marks).update(|marks, now| marks.confirm_unreachable(now, &nodes));
     }
 
     /// Calls `is_current` for each Node with a decision to mark only its pods. A `false` ends the
     /// marking, and it stops 3 s after the last `true`, so call this regularly.
-    pub fn confirm_pod_marks(&self, is_current: impl FnMut(&NodeRef) -> bool) {
-        self.store.confirm_pod_marks(is_current);
+    pub fn confirm_pod_marks(&self, mut is_current: impl FnMut(&NodeRef) -> bool) {
+        // The callback runs without the lock.
+        let nodes = self.pod_marks.lock().decisions();
+        for node in nodes {
+            let is_current = is_current(&node);
+            (self.pod_marks).update(|marks, now| marks.confirm_decision(now, &node, is_current));
+        }
     }
 
     /// Returns the failed Nodes whose pods are still Ready; `None` unless this aggregator leads,
     /// because only the leader lists pods.
     #[must_use]
     pub fn pods_pending(&self) -> Option<Vec<NodeRef>> {
-        self.leadership().leads().then(|| self.store.pending())
+        let leads = self.leadership().leads();
+        leads.then(|| self.pod_marks.lock().pending())
     }
 
     /// Returns the selectors of the pods that wait for their Node.

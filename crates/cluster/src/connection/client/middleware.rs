@@ -10,7 +10,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, RETRY_AFTER, TRANSFER_ENCODING};
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
@@ -22,10 +21,7 @@ use tokio::sync::{Semaphore, TryAcquireError};
 use tower::{BoxError, Service};
 
 use super::ClientStats;
-
-/// The longest Retry-After that is honoured. Otherwise a proxy that asks for a day would disable
-/// swimlet for a day; the caller retries after this and may be delayed again.
-pub const RETRY_AFTER_MAX: Duration = Duration::from_secs(120);
+use crate::limits::RETRY_AFTER_MAX;
 
 pub(super) struct Middleware {
     inner: Client,

@@ -1,4 +1,4 @@
-//! What the connection cleaners' orders need to know about Nodes.
+//! The Nodes' roles and addresses.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -8,10 +8,14 @@ use swimlet_verdict::NodeRef;
 use super::{NodeStore, lock};
 
 impl NodeStore {
+    /// This visits every Node.
+    pub(crate) fn has_control_plane_node(&self) -> bool {
+        let mut nodes = self.all().into_iter();
+        nodes.any(|node| self.has_control_plane_label(&node))
+    }
+
     pub(crate) fn has_control_plane_label(&self, node: &NodeRef) -> bool {
-        let labels = lock(&self.state)
-            .get(node)
-            .map(|entry| entry.labels.to_map());
+        let labels = self.labels(node);
         labels.is_some_and(|labels| swimlet_policy::is_control_plane(&labels))
     }
 

@@ -1,6 +1,5 @@
 use std::sync::Arc;
 
-use futures::FutureExt;
 use serde_json::{Value, json};
 use swimlet_verdict::Profile;
 
@@ -29,10 +28,6 @@ fn enforce(pool: &'static str) -> PolicyResolver {
     PolicyResolver::new(move |labels| (labels["pool"] == pool).then(|| policy.clone()))
 }
 
-fn was_notified(store: &NodeStore) -> bool {
-    store.outages_changed().now_or_never().is_some()
-}
-
 #[test]
 fn addresses_of_every_type_count_once_for_each_node() {
     let store = NodeStore::new(Mode::Enforce);
@@ -49,23 +44,8 @@ fn addresses_of_every_type_count_once_for_each_node() {
     assert_eq!(format!("{counts:?}"), "{10.0.0.1: 2, 192.0.2.1: 1}");
 }
 
-/// The response to a patch may arrive after the watch has seen the Node's deletion.
 #[test]
-fn a_mark_is_kept_only_while_its_node_is_stored() {
-    let store = NodeStore::new(Mode::Enforce);
-    let node = apply(&store, "a", |_| {});
-    store.marked(&node, Some(1));
-    assert!(store.unfinished().contains_key(&node.uid));
-    store.remove(&node, Presence::Deleted);
-    store.marked(&node, Some(1));
-    assert!(store.unfinished().is_empty(), "its deletion was seen");
-    apply(&store, "a", |node| node["metadata"]["uid"] = json!("new"));
-    store.marked(&node, Some(1));
-    assert!(store.unfinished().is_empty(), "another Node has the name");
-}
-
-#[test]
-fn a_recreated_node_starts_empty_and_survives_a_late_deletion() {
+fn a_recreated_node_survives_a_late_deletion() {
     let store = NodeStore::new(Mode::Enforce);
     let log = Arc::new(Mutex::new(Vec::new()));
     let subscriber = Arc::clone(&log);
@@ -76,10 +56,9 @@ fn a_recreated_node_starts_empty_and_survives_a_late_deletion() {
         });
     });
     let old = apply(&store, "a", |_| {});
-    store.marked(&old, Some(1));
     let new = apply(&store, "a", |node| node["metadata"]["uid"] = json!("b"));
     store.remove(&old, Presence::Deleted);
-    assert_eq!((store.all(), store.pending()), (vec![new], vec![]));
+    assert_eq!(store.all(), [new]);
     assert_eq!(*lock(&log), ["+a", "-a OutOfSight", "+b", "-a Deleted"]);
 }
 
@@ -125,19 +104,6 @@ fn a_policy_follows_the_labels_and_the_resolver() {
     assert_eq!(store.take_policy_changes(), [a, b]);
 }
 
-#[test]
-fn a_change_of_mode_starts_and_stops_the_marking_of_pods() {
-    let store = NodeStore::new(Mode::Observe);
-    let node = apply(&store, "a", |_| {});
-    store.marked(&node, Some(1));
-    let outage = store.unfinished().remove(&node.uid).unwrap();
-    assert!(was_notified(&store) && !store.may_mark_pods(&outage));
-    store.set_resolver(enforce("blue"));
-    assert!(was_notified(&store) && store.may_mark_pods(&outage));
-    store.set_resolver(enforce("green"));
-    assert!(!store.may_mark_pods(&outage));
-}
-
 /// Bounds the memory use of a large cluster, and of one whose Nodes are often replaced.
 #[test]
 fn nodes_share_labels_and_leave_none_behind() {
@@ -156,34 +122,4 @@ fn nodes_share_labels_and_leave_none_behind() {
         store.remove(&node, Presence::Deleted);
     }
     assert_eq!(labels(), 0);
-}
-
-/// No pod may be marked while the judge is stalled.
-#[tokio::test(start_paused = true)]
-async fn a_decision_permits_pod_writes_only_while_it_is_confirmed() {
-    let store = NodeStore::new(Mode::Enforce);
-    let mut decision = crate::writes::writer::fixtures::decision();
-    decision.node = apply(&store, "a", |_| {});
-    store.begin_pod_mark(&decision);
-    apply(&store, "a", green);
-    let outage = store.unfinished().remove(&decision.node.uid).unwrap();
-    assert!(store.may_mark_pods(&outage), "a new label ends nothing");
-    tokio::time::advance(std::time::Duration::from_secs(4)).await;
-    assert!(!store.may_mark_pods(&outage));
-    store.confirm_pod_marks(|_| true);
-    assert!(store.may_mark_pods(&outage));
-    store.confirm_pod_marks(|_| false);
-    assert!(store.unfinished().is_empty());
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_alive_verdict_delays_pods_but_ends_the_marking_of_endpoints() {
-    let store = NodeStore::new(Mode::Enforce);
-    let node = apply(&store, "a", |_| {});
-    store.marked(&node, Some(1));
-    let outage = &store.unfinished()[&node.uid];
-    assert!(store.may_mark_endpoints(outage));
-    store.spare(&node);
-    tokio::time::advance(SPARED_FOR).await;
-    assert!(store.may_mark_pods(outage) && !store.may_mark_endpoints(outage));
 }

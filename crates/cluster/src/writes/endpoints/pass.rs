@@ -18,8 +18,8 @@ use crate::FIELD_MANAGER;
 use crate::connection::fault::{self, Fault};
 use crate::limits::ENDPOINT_REQUESTS_AT_ONCE;
 use crate::tasks::context::Context;
-use crate::watches::store::Outage;
-use crate::writes::pods::{self, NODE_READ_AGE_MAX};
+use crate::writes::pods::machine::{NODE_READ_AGE_MAX, Outage};
+use crate::writes::pods::{PodStats, mark};
 
 /// The timeout for one call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -99,7 +99,13 @@ struct PodCondition {
 
 /// Returns whether this aggregator may patch the Node's endpoints right now.
 pub(super) fn may_mark(context: &Context, outage: &Outage) -> bool {
-    context.authority.may_act() && context.store.may_mark_endpoints(outage)
+    context.ask_pod_marks(|marks, now| marks.may_mark_endpoints(now, outage))
+}
+
+/// Returns whether a Node of this name exists, is not Unknown, and its pods are not being marked.
+fn is_up(context: &Context, name: &str) -> bool {
+    let node = name.parse().ok().and_then(|name| context.store.find(&name));
+    node.is_some_and(|node| context.pod_marks.lock().outage(&node).is_none())
 }
 
 impl Pass<'_> {
@@ -124,7 +130,9 @@ impl Pass<'_> {
         if affected.is_empty() {
             return Ok(result);
         }
-        let Some(checked) = pods::still_failed(self.context, self.outage).await? else {
+        let stats = PodStats::default();
+        let reads = mark::Pass::of_aggregator(self.context, self.outage, &stats);
+        let Some(checked) = reads.still_failed().await? else {
             return Ok(PassResult::Repeat);
         };
         let mut services = stream::iter(affected)
@@ -233,7 +241,7 @@ impl Pass<'_> {
                 marked_pods.insert(uid.as_str());
             }
         }
-        let is_up = |name: &str| name != node.name.as_str() && self.context.store.is_up(name);
+        let is_up = |name: &str| name != node.name.as_str() && is_up(self.context, name);
         for slice in &found.slices {
             match slice.decide(&found.slices, &marked_pods, is_up) {
                 Action::Nothing => {}

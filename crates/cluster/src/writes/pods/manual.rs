@@ -11,11 +11,11 @@ use kube::Client;
 use swimlet_verdict::NodeRef;
 
 use super::PodStats;
-use super::mark::{NODE_READ_AGE_MAX, Pass, PassResult, ready_pods};
+use super::machine::{NODE_READ_AGE_MAX, Outage, PassEnd};
+use super::mark::{Pass, outage_of, ready_pods};
 use crate::connection::fault::Fault;
 use crate::limits::NODES_MAX;
 use crate::watches::list_watch::Collection;
-use crate::watches::store::Outage;
 
 /// Nodes per page: about 10 MB with their image lists.
 const PAGE: u16 = 250;
@@ -46,7 +46,7 @@ pub async fn unknown_nodes(client: &Client) -> Result<Vec<UnknownNode>, Fault> {
         let page = nodes.page(PAGE.into(), PAGE_TIMEOUT, token).await?;
         let views;
         (views, token) = page.into_parts();
-        unknown.extend(views.iter().filter_map(Outage::of).map(UnknownNode));
+        unknown.extend(views.iter().filter_map(outage_of).map(UnknownNode));
         if token.is_none() {
             return Ok(unknown);
         }
@@ -66,7 +66,7 @@ impl UnknownNode {
     /// Returns whether swimlet set the condition.
     #[must_use]
     pub const fn is_ours(&self) -> bool {
-        self.0.set_by_swimlet
+        self.0.is_own_mark()
     }
 
     /// Counts the pods that [`Self::mark_pods`] would change.
@@ -101,7 +101,7 @@ impl UnknownNode {
         let ended = pass.run().await;
         Outcome {
             marked: stats.marked.load(Ordering::Relaxed),
-            complete: ended.map(|ended| matches!(ended, PassResult::All { .. })),
+            complete: ended.map(|ended| matches!(ended, PassEnd::Done(_))),
         }
     }
 }

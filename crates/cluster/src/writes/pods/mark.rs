@@ -14,44 +14,25 @@ use kube::api::{Api, ListParams, Patch, PatchParams, VersionMatch};
 use kube::{Client, Resource, ResourceExt};
 use serde::Deserialize;
 use serde_json::json;
-use swimlet_verdict::Decision;
 use tokio::time::Instant;
 
+use super::machine::{Check, NODE_READ_AGE_MAX, Outage, PassEnd};
 use super::{PODS_AT_ONCE, PodStats};
 use crate::FIELD_MANAGER;
-use crate::Mode;
 use crate::connection::fault::{self, Fault};
 use crate::objects::lease::{self, NODE_LEASE_NAMESPACE};
 use crate::objects::node::{NodeView, slim_metadata};
 use crate::tasks::context::Context;
-use crate::watches::store::{Outage, Pods};
 use crate::writes::events::EventContent;
-use crate::writes::writer::{overtaken, renewed};
+use crate::writes::writer::renewed;
 
-/// The maximum age of the live Node read on which a pod's patch relies. If the kubelet reverts the
-/// mark, patches stop within this time even if the watch lags.
-pub(crate) const NODE_READ_AGE_MAX: Duration = Duration::from_secs(2);
 /// The timeout for one call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Attempts per pod and pass, for conflicts and timeouts.
 const TRIES: u32 = 4;
 
-/// How a pass ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum PassResult {
-    /// Every pod was handled.
-    All {
-        /// How many were marked.
-        pods: usize,
-    },
-    /// The Node no longer has this Unknown, or the aggregator may not write now.
-    Interrupted,
-    /// The aggregator may not write, and found Ready pods.
-    Blocked,
-}
-
 /// One pass over the pods of one Node.
-pub(super) struct Pass<'a> {
+pub(crate) struct Pass<'a> {
     pub(super) client: &'a Client,
     pub(super) outage: &'a Outage,
     pub(super) stats: &'a PodStats,
@@ -102,9 +83,9 @@ enum PodResult {
     NeedsNodeRead(Box<PodView>),
 }
 
-/// Returns whether this aggregator may patch the Node's pods right now.
-pub(super) fn may_mark(context: &Context, outage: &Outage) -> bool {
-    context.authority.may_act() && context.store.may_mark_pods(outage)
+/// Returns the outage of a Node that is Unknown.
+pub(crate) fn outage_of(view: &NodeView) -> Option<Outage> {
+    Outage::new(&view.node_ref().ok()?, Some(&view.ready()?.ready()))
 }
 
 /// Lists the Node's pods that have a Ready condition that is not False.
@@ -133,27 +114,43 @@ pub(super) async fn ready_pods(
     Ok(pods)
 }
 
-impl Pass<'_> {
+impl<'a> Pass<'a> {
+    pub(crate) fn of_aggregator(
+        context: &'a Context,
+        outage: &'a Outage,
+        stats: &'a PodStats,
+    ) -> Self {
+        Self {
+            client: &context.clients.main,
+            outage,
+            stats,
+            aggregator: Some(context),
+            node_read_age_max: NODE_READ_AGE_MAX,
+        }
+    }
+
     /// Marks the pods. An aggregator that may not write only checks whether any is Ready.
-    pub(super) async fn run(&self) -> Result<PassResult, Fault> {
+    pub(super) async fn run(&self) -> Result<PassEnd, Fault> {
         let may_write = self.may_write();
         let mut pods = ready_pods(self.client, self.outage, self.stats).await?;
         pods.retain(|pod| !self.waits(pod));
         if pods.is_empty() {
-            return Ok(PassResult::All { pods: 0 });
+            return Ok(PassEnd::Done(0));
         }
         if let Some(aggregator) = self.aggregator {
-            aggregator.store.set_pods(self.outage, Pods::Pending);
+            aggregator.pod_marks.lock().found_ready_pods(self.outage);
         }
         if may_write {
             self.mark_all(pods).await
         } else {
-            Ok(PassResult::Blocked)
+            Ok(PassEnd::Blocked)
         }
     }
 
     fn may_write(&self) -> bool {
-        self.aggregator.is_none_or(|it| may_mark(it, self.outage))
+        self.aggregator.is_none_or(|context| {
+            context.ask_pod_marks(|marks, now| marks.may_mark(now, self.outage))
+        })
     }
 
     /// Returns whether the pod is left for the pass that follows the Node's mark.
@@ -162,16 +159,16 @@ impl Pass<'_> {
             let selectors = aggregator.pod_selectors.borrow();
             selectors.waits(pod.labels(), pod.annotations())
         };
-        self.outage.decision.is_some() && self.aggregator.is_some_and(waits)
+        self.outage.is_pods_only() && self.aggregator.is_some_and(waits)
     }
 
     /// Marks these pods, each within [`NODE_READ_AGE_MAX`] of a live read of the Node.
-    async fn mark_all(&self, mut pods: Vec<PodView>) -> Result<PassResult, Fault> {
+    async fn mark_all(&self, mut pods: Vec<PodView>) -> Result<PassEnd, Fault> {
         let mut marked = 0;
         let mut failed = None;
         while !pods.is_empty() {
             let Some(checked) = self.still_failed().await? else {
-                return Ok(PassResult::Interrupted);
+                return Ok(PassEnd::Interrupted);
             };
             let before = pods.len();
             let mut late = Vec::new();
@@ -182,7 +179,7 @@ impl Pass<'_> {
                 match result {
                     Ok(PodResult::Marked) => marked += 1,
                     Ok(PodResult::NothingToMark) => {}
-                    Ok(PodResult::Interrupted) => return Ok(PassResult::Interrupted),
+                    Ok(PodResult::Interrupted) => return Ok(PassEnd::Interrupted),
                     Ok(PodResult::NeedsNodeRead(pod)) => late.push(*pod),
                     Err(fault) if fault.retry_after().is_some() => return Err(fault),
                     // Continue with the other pods.
@@ -199,12 +196,11 @@ impl Pass<'_> {
             }
             pods = late;
         }
-        failed.map_or(Ok(PassResult::All { pods: marked }), Err)
+        failed.map_or(Ok(PassEnd::Done(marked)), Err)
     }
 
-    /// Reads the Node live. Returns when the read began, if the same Node has the same Unknown, or
-    /// has sent no heartbeat since the decision, and neither a hold nor observe mode applies.
-    pub(super) async fn still_failed(&self) -> Result<Option<Instant>, Fault> {
+    /// Makes the live reads that precede a patch. Returns when they began, if they allow it.
+    pub(crate) async fn still_failed(&self) -> Result<Option<Instant>, Fault> {
         let nodes: Api<NodeView> = Api::all(self.client.clone());
         let name = self.outage.node.name.as_str();
         let began = Instant::now();
@@ -213,26 +209,19 @@ impl Pass<'_> {
             Err(Fault::NotFound) => return Ok(None),
             Err(fault) => return Err(fault),
         };
-        let blocked = self.aggregator.is_some_and(|Context { store, .. }| {
-            let policy = store.resolve(view.labels());
-            view.is_held() || store.mode_of(policy.as_ref()) != Mode::Enforce
-        });
-        let same = match &self.outage.decision {
-            Some(decision) => self.is_still_valid(&view, decision).await?,
-            None => Outage::of(&view).as_ref() == Some(self.outage),
-        };
-        Ok((same && !blocked).then_some(began))
+        Ok(self.is_confirmed_by(&view).await?.then_some(began))
     }
 
-    /// Makes the checks that precede a Node's mark: against the live Node, then its live Lease.
-    async fn is_still_valid(&self, view: &NodeView, decision: &Decision) -> Result<bool, Fault> {
-        let seen = self.aggregator.map(|it| view.seen(&it.config.cluster));
-        if !matches!(seen, Some(Ok(seen)) if overtaken(&seen, decision).is_none()) {
-            return Ok(false);
-        }
-        if decision.evidence.lease.is_none() {
-            return Ok(true);
-        }
+    async fn is_confirmed_by(&self, view: &NodeView) -> Result<bool, Fault> {
+        let Some(Context { store, config, .. }) = self.aggregator else {
+            return Ok(outage_of(view).as_ref() == Some(self.outage));
+        };
+        let mode = store.mode_of(store.resolve(view.labels()).as_ref());
+        let live = view.seen(&config.cluster);
+        let decision = match live.map_or(Check::Failed, |live| self.outage.check(&live, mode)) {
+            Check::ReadLease(decision) => decision,
+            check => return Ok(check == Check::Passed),
+        };
         let leases: Api<Lease> = Api::namespaced(self.client.clone(), NODE_LEASE_NAMESPACE);
         match fault::timed(CALL_TIMEOUT, leases.get(decision.node.name.as_str())).await {
             Ok(lease) => Ok(!renewed(&lease::renewed(&lease, None), decision)),

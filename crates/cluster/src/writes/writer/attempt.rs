@@ -7,7 +7,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Api;
 use serde_json::json;
-use swimlet_verdict::{NodeRef, NodeSeen, WriteOutcome};
+use swimlet_verdict::{NodeRef, NodeSeen, Verdict, WriteOutcome};
 
 use super::machine::{self, End, Now, Step, Stored};
 use super::schedule::Begun;
@@ -148,10 +148,11 @@ fn record_outcome(context: &Context, begun: &Begun, end: &End) {
                 episode,
                 "marked the node Ready=Unknown, reason {reason}: {message}",
             );
-            context.store.marked(node, Some(unknown.transition_us));
+            let transition = Some(unknown.transition_us);
+            (context.pod_marks).update(|marks, now| marks.node_marked(now, node, transition));
             if begun.is_found_alive() {
                 // The node's agent answered while the patch was in flight.
-                context.store.spare(node);
+                context.pod_marks.decided(node, Verdict::Alive);
             }
             context
                 .events
@@ -182,10 +183,9 @@ fn record_pods_only(context: &Context, begun: &Begun, mode: Mode) {
         }
         Mode::Enforce => {
             tracing::warn!(node, episode, "marking the node's pods NotReady: {message}");
-            context.store.begin_pod_mark(decision);
-            if begun.is_withdrawn() {
-                context.store.end_pod_mark(&decision.node);
-            }
+            // Read under the lock, so that a later withdrawal finds the outage.
+            (context.pod_marks)
+                .update(|marks, now| marks.pods_only(now, decision, begun.is_withdrawn()));
             EventContent::pods_only(&message)
         }
     };

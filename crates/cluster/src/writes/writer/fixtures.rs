@@ -8,7 +8,7 @@ use swimlet_verdict::{
     Decision, Evidence, NodeRef, NodeSeen, ReadyCondition, ReadyStatus, Rule, Verdict,
 };
 
-pub(super) fn ready(status: ReadyStatus) -> ReadyCondition {
+pub(crate) fn ready(status: ReadyStatus) -> ReadyCondition {
     ReadyCondition {
         status,
         reason: "KubeletReady".to_owned(),
@@ -18,7 +18,7 @@ pub(super) fn ready(status: ReadyStatus) -> ReadyCondition {
     }
 }
 
-pub(super) fn fresh() -> NodeSeen {
+pub(crate) fn fresh() -> NodeSeen {
     NodeSeen {
         node: NodeRef {
             name: "a".parse().unwrap(),

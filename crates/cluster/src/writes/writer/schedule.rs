@@ -167,7 +167,8 @@ impl Begun {
     }
 
     /// Returns whether the judge has found the node alive since the attempt began.
-    pub(super) fn is_found_alive(&self) -> bool {
+    #[must_use]
+    pub fn is_found_alive(&self) -> bool {
         self.withdrawal.is_alive.load(Ordering::Relaxed)
     }
 }

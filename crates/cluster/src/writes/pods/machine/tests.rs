@@ -1,0 +1,303 @@
+use swimlet_verdict::{ReadyCondition, ReadyStatus};
+
+use super::*;
+use crate::writes::writer::fixtures::{decision, fresh, ready};
+
+fn at(seconds: u64) -> Moment {
+    Moment::ORIGIN + Duration::from_secs(seconds)
+}
+
+fn now(seconds: u64) -> Now<'static> {
+    Now {
+        moment: at(seconds),
+        may_act: true,
+        mode_of: &|_| Mode::Enforce,
+    }
+}
+
+fn paused(seconds: u64) -> Now<'static> {
+    Now {
+        may_act: false,
+        ..now(seconds)
+    }
+}
+
+fn node() -> NodeRef {
+    fresh().node
+}
+
+fn marked() -> NodeSeen {
+    let ready = Some(ReadyCondition {
+        ours: true,
+        ..ready(ReadyStatus::Unknown)
+    });
+    NodeSeen { ready, ..fresh() }
+}
+
+fn marked_by_another() -> NodeSeen {
+    let ready = Some(ready(ReadyStatus::Unknown));
+    NodeSeen { ready, ..fresh() }
+}
+
+fn seeing(seen: &NodeSeen) -> PodMarks {
+    let mut marks = PodMarks::new(1);
+    marks.see(at(0), seen);
+    marks
+}
+
+fn with_decision() -> PodMarks {
+    let mut marks = seeing(&fresh());
+    marks.pods_only(at(0), &decision(), false);
+    marks
+}
+
+fn with_marked_nodes(count: usize) -> PodMarks {
+    let mut marks = PodMarks::new(1);
+    for index in 0..count {
+        let mut seen = marked();
+        seen.node.uid = format!("u{index}").into();
+        marks.see(at(0), &seen);
+    }
+    marks
+}
+
+fn passes(marks: &mut PodMarks, now: Now) -> Vec<Outage> {
+    marks.due(now, true, 0).0
+}
+
+#[track_caller]
+fn only_pass(marks: &mut PodMarks, now: Now) -> Outage {
+    let [pass] = passes(marks, now).try_into().unwrap();
+    pass
+}
+
+#[test]
+fn a_mark_gets_one_pass_without_waiting_for_the_watch() {
+    let mut marks = seeing(&fresh());
+    assert_eq!(passes(&mut marks, now(0)), []);
+    marks.node_marked(at(0), &node(), Some(1));
+    let pass = only_pass(&mut marks, now(0));
+    marks.see(at(1), &marked());
+    assert_eq!(passes(&mut marks, now(1)), []);
+    assert_eq!(marks.pending(), [node()]);
+    assert_eq!(marks.ended(at(1), &pass, PassEnd::Done(1)), None);
+    assert_eq!(marks.due(now(99), true, 0), (vec![], None));
+    assert_eq!(marks.pending(), []);
+    assert!(
+        !marks.decided(at(99), &node(), Verdict::Alive),
+        "no pod waits"
+    );
+}
+
+#[test]
+fn a_pass_waits_for_the_lead_for_the_writer_and_for_a_free_place() {
+    let mut marks = with_marked_nodes(NODES_AT_ONCE + 2);
+    assert_eq!(marks.due(now(0), false, 0).0, []);
+    assert_eq!(marks.due(now(0), true, 1).0, []);
+    let running = passes(&mut marks, now(0));
+    assert_eq!(running.len(), NODES_AT_ONCE);
+    marks.forget(&running[0].node);
+    assert_eq!(passes(&mut marks, now(0)), []);
+    marks.ended(at(0), &running[0], PassEnd::Interrupted);
+    assert_eq!(passes(&mut marks, now(0)).len(), 1);
+}
+
+#[test]
+fn a_late_mark_of_a_replaced_node_is_ignored() {
+    let mut marks = seeing(&marked());
+    marks.forget(&node());
+    let mut successor = fresh();
+    successor.node.uid = "new".into();
+    marks.see(at(0), &successor);
+    marks.node_marked(at(0), &node(), Some(1));
+    assert_eq!(passes(&mut marks, now(0)), []);
+}
+
+#[test]
+fn a_pause_a_hold_observe_mode_or_a_revert_stops_the_patches() {
+    let mut marks = seeing(&marked());
+    let pass = only_pass(&mut marks, now(0));
+    assert!(marks.may_mark(now(60), &pass));
+    assert!(!marks.may_mark(paused(60), &pass));
+    assert!(!marks.may_mark_endpoints(paused(60), &pass));
+    let observed = Now {
+        mode_of: &|_| Mode::Observe,
+        ..now(60)
+    };
+    assert!(!marks.may_mark(observed, &pass));
+    for seen in [
+        NodeSeen {
+            hold: true,
+            ..marked()
+        },
+        fresh(),
+    ] {
+        marks.see(at(60), &seen);
+        assert!(!marks.may_mark(now(60), &pass));
+    }
+}
+
+#[test]
+fn a_pass_neither_serves_nor_finishes_the_next_outage() {
+    let mut marks = seeing(&marked());
+    let old = only_pass(&mut marks, now(0));
+    marks.node_marked(at(1), &node(), Some(2));
+    assert!(!marks.may_mark(now(1), &old));
+    marks.ended(at(1), &old, PassEnd::Done(1));
+    assert_ne!(only_pass(&mut marks, now(1)), old);
+}
+
+#[test]
+fn swimlets_own_mark_needs_no_confirmation() {
+    let mut marks = seeing(&marked());
+    let pass = only_pass(&mut marks, now(0));
+    assert_eq!(marks.awaiting_verdict(), []);
+    assert_eq!(marks.decisions(), []);
+    marks.confirm_unreachable(at(1), &[]);
+    marks.decided(at(1), &node(), Verdict::Withheld);
+    marks.pods_only(at(1), &decision(), false);
+    assert!(marks.may_mark(now(1), &pass));
+}
+
+#[test]
+fn another_writers_unknown_counts_only_while_the_node_is_unreachable() {
+    let mut marks = seeing(&marked_by_another());
+    assert_eq!(passes(&mut marks, now(0)), []);
+    assert_eq!(marks.awaiting_verdict(), [node()]);
+    marks.confirm_unreachable(at(1), &[node()]);
+    let pass = only_pass(&mut marks, now(1));
+    assert_eq!(marks.pending(), []);
+    marks.found_ready_pods(&pass);
+    assert_eq!(marks.pending(), [node()]);
+
+    marks.confirm_unreachable(at(2), &[node()]);
+    marks.decided(at(2), &node(), Verdict::Unreachable);
+    assert_eq!(passes(&mut marks, now(2)), []);
+    assert!(marks.may_mark(now(2), &pass));
+    marks.decided(at(2), &node(), Verdict::KubeletDown);
+    assert!(!marks.may_mark(now(2), &pass));
+    assert_eq!(marks.pending(), []);
+}
+
+#[test]
+fn a_new_confirmation_begins_a_pass_unless_one_has_finished() {
+    let mut marks = seeing(&marked_by_another());
+    let confirm_again = |marks: &mut PodMarks| {
+        marks.confirm_unreachable(at(0), &[]);
+        marks.confirm_unreachable(at(0), &[node()]);
+        passes(marks, now(0)).pop()
+    };
+    let first = confirm_again(&mut marks).unwrap();
+    let second = confirm_again(&mut marks).unwrap();
+    marks.ended(at(0), &second, PassEnd::Done(1));
+    marks.ended(at(0), &first, PassEnd::Interrupted);
+    assert_eq!(marks.awaiting_verdict(), []);
+    assert_eq!(confirm_again(&mut marks), None);
+}
+
+/// No pod may be marked while the judge is stalled.
+#[test]
+fn a_decision_permits_patches_only_while_it_is_confirmed() {
+    let mut marks = with_decision();
+    let pass = only_pass(&mut marks, now(0));
+    marks.found_ready_pods(&pass);
+    assert_eq!(marks.pending(), [], "its Node is not Unknown");
+    marks.see(at(1), &fresh());
+    marks.decided(at(1), &node(), Verdict::KubeletDown);
+    assert!(marks.may_mark(now(3), &pass));
+    assert!(!marks.may_mark(now(4), &pass));
+    marks.confirm_decision(at(4), &node(), true);
+    assert!(marks.may_mark(now(7), &pass));
+}
+
+#[test]
+fn a_withdrawal_or_an_unknown_ends_a_decision() {
+    let endings: [fn(&mut PodMarks); 4] = [
+        |marks| marks.confirm_decision(at(1), &node(), false),
+        |marks| assert!(!marks.decided(at(1), &node(), Verdict::Withheld)),
+        |marks| marks.pods_only(at(1), &decision(), true),
+        |marks| marks.see(at(1), &marked_by_another()),
+    ];
+    for end in endings {
+        let mut marks = with_decision();
+        assert_eq!(marks.decisions(), [node()]);
+        end(&mut marks);
+        assert_eq!(marks.decisions(), []);
+    }
+}
+
+#[test]
+fn an_alive_verdict_delays_pods_once_but_ends_the_marking_of_endpoints() {
+    let mut marks = seeing(&marked());
+    let pass = only_pass(&mut marks, now(0));
+    assert!(marks.may_mark_endpoints(now(0), &pass));
+    assert!(marks.decided(at(0), &node(), Verdict::Alive));
+    assert!(!marks.decided(at(20), &node(), Verdict::Alive));
+    marks.ended(at(29), &pass, PassEnd::Blocked);
+    assert_eq!(marks.due(now(29), true, 0), (vec![], Some(at(30))));
+    assert!(marks.may_mark(now(30), &pass));
+    assert!(!marks.may_mark_endpoints(now(30), &pass));
+}
+
+#[test]
+fn blocked_nodes_are_listed_slowly_and_marked_once_that_is_allowed() {
+    let mut marks = with_marked_nodes(10 * NODES_AT_ONCE);
+    for _ in 0..10 {
+        for pass in passes(&mut marks, paused(0)) {
+            marks.ended(at(0), &pass, PassEnd::Blocked);
+        }
+    }
+    assert_eq!(marks.due(paused(1), true, 0), (vec![], Some(at(8))));
+    assert_eq!(passes(&mut marks, now(1)).len(), NODES_AT_ONCE);
+}
+
+#[test]
+fn a_failure_delays_its_node_and_a_retry_after_delays_all() {
+    let mut marks = with_marked_nodes(2);
+    let running = passes(&mut marks, now(0));
+    let delay = marks
+        .ended(at(0), &running[0], PassEnd::Failed(None))
+        .unwrap();
+    assert_eq!(marks.due(now(0), true, 0), (vec![], Some(at(0) + delay)));
+    let throttled = PassEnd::Failed(Some(Duration::from_secs(3_600)));
+    marks.ended(at(0), &running[1], throttled);
+    assert_eq!(marks.due(now(119), true, 0), (vec![], Some(at(120))));
+    assert_eq!(only_pass(&mut marks, now(120)), running[0]);
+}
+
+#[test]
+fn a_live_read_must_show_the_same_unknown_without_a_hold() {
+    let pass = only_pass(&mut seeing(&marked()), now(0));
+    assert_eq!(pass.check(&marked(), Mode::Enforce), Check::Passed);
+    assert_eq!(pass.check(&marked(), Mode::Observe), Check::Failed);
+    let changes: [fn(&mut NodeSeen); 4] = [
+        |live| live.hold = true,
+        |live| live.node.uid = "new".into(),
+        |live| live.ready = fresh().ready,
+        |live| live.ready.as_mut().unwrap().transition = Some(2),
+    ];
+    for change in changes {
+        let mut live = marked();
+        change(&mut live);
+        assert_eq!(pass.check(&live, Mode::Enforce), Check::Failed);
+    }
+}
+
+#[test]
+fn live_reads_must_show_no_heartbeat_since_a_decision() {
+    let mut marks = with_decision();
+    let pass = only_pass(&mut marks, now(0));
+    let mut live = fresh();
+    assert_eq!(pass.check(&live, Mode::Enforce), Check::Passed);
+    live.ready.as_mut().unwrap().heartbeat = Some(2);
+    assert_eq!(pass.check(&live, Mode::Enforce), Check::Failed);
+
+    let mut with_lease = decision();
+    with_lease.evidence.lease = Some(7);
+    marks.pods_only(at(0), &with_lease, false);
+    let pass = only_pass(&mut marks, now(0));
+    assert_eq!(
+        pass.check(&fresh(), Mode::Enforce),
+        Check::ReadLease(&with_lease)
+    );
+}

@@ -1,0 +1,72 @@
+//! Shares [`PodMarks`] among the tasks. With a mutex, a withdrawal takes effect before the next patch.
+
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use swimlet_protocol::{Moment, lock};
+use swimlet_verdict::{NodeRef, Verdict};
+use tokio::sync::Notify;
+
+use super::machine::{Now, PodMarks, SPARED_FOR};
+use crate::tasks::clock::Clock;
+use crate::tasks::context::Context;
+use crate::watches::store::{Change, NodeStore};
+
+pub(crate) struct SharedMarks {
+    /// Its holder may lock the Node store, but not the reverse.
+    marks: Mutex<PodMarks>,
+    pub(super) changed: Notify,
+    pub(super) clock: Clock,
+}
+
+impl SharedMarks {
+    /// Creates a machine that follows the Nodes in `store`.
+    pub(crate) fn following(store: &NodeStore, seed: u64) -> Arc<Self> {
+        let shared = Arc::new(Self {
+            marks: Mutex::new(PodMarks::new(seed)),
+            changed: Notify::new(),
+            clock: Clock::new(),
+        });
+        let subscriber = Arc::clone(&shared);
+        store.subscribe(move |change| {
+            subscriber.update(|marks, now| match change {
+                Change::Applied { seen, .. } => marks.see(now, seen),
+                Change::Removed(node, _) => marks.forget(node),
+            });
+        });
+        shared
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, PodMarks> {
+        lock(&self.marks)
+    }
+
+    /// Gives the machine an input, and wakes the pod marker.
+    pub(crate) fn update<T>(&self, input: impl FnOnce(&mut PodMarks, Moment) -> T) -> T {
+        let result = input(&mut self.lock(), self.clock.now());
+        self.changed.notify_one();
+        result
+    }
+
+    pub(crate) fn decided(&self, node: &NodeRef, verdict: Verdict) {
+        if self.update(|marks, now| marks.decided(now, node, verdict)) {
+            tracing::info!(
+                node = %node.name,
+                wait_s = SPARED_FOR.as_secs(),
+                "the node's agent answers again; waiting for its kubelet before marking more pods",
+            );
+        }
+    }
+}
+
+impl Context {
+    /// Queries the machine with the current time and permissions.
+    pub(crate) fn ask_pod_marks<T>(&self, query: impl FnOnce(&mut PodMarks, Now) -> T) -> T {
+        let mut marks = self.pod_marks.lock();
+        let now = Now {
+            moment: self.pod_marks.clock.now(),
+            may_act: self.authority.may_act(),
+            mode_of: &|node| self.store.mode(node),
+        };
+        query(&mut marks, now)
+    }
+}
