@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use jiff::Timestamp;
-use k8s_openapi::ClusterResourceScope;
+use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::Resource;
 use serde::{Deserialize, Deserializer};
@@ -43,7 +43,8 @@ const AGENTLESS_TAINT: &str = "virtual-kubelet.io/provider";
 pub(crate) const REQUEST_BUILD: &str = "swimlet";
 
 /// A Node with the fields that are used.
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, Resource)]
+#[resource(inherit = Node)]
 pub(crate) struct NodeView {
     #[serde(default, deserialize_with = "slim_metadata")]
     pub(crate) metadata: ObjectMeta,
@@ -301,35 +302,6 @@ impl Watched for NodeView {
     fn resource_version(&self) -> &str {
         let version = self.metadata.resource_version.as_deref();
         version.unwrap_or_default()
-    }
-}
-
-impl Resource for NodeView {
-    type DynamicType = ();
-    type Scope = ClusterResourceScope;
-
-    fn kind((): &()) -> Cow<'_, str> {
-        "Node".into()
-    }
-
-    fn group((): &()) -> Cow<'_, str> {
-        "".into()
-    }
-
-    fn version((): &()) -> Cow<'_, str> {
-        "v1".into()
-    }
-
-    fn plural((): &()) -> Cow<'_, str> {
-        "nodes".into()
-    }
-
-    fn meta(&self) -> &ObjectMeta {
-        &self.metadata
-    }
-
-    fn meta_mut(&mut self) -> &mut ObjectMeta {
-        &mut self.metadata
     }
 }
 
