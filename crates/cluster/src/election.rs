@@ -237,7 +237,7 @@ impl Candidate {
         let name = self.config.lease.clone();
         let timeout = self.config.timing.call;
         let result = match action {
-            Action::Read => self.read().await,
+            Action::Read => self.read_and_restore_pause().await,
             Action::Create => {
                 let mut lease = Lease {
                     metadata: ObjectMeta {
@@ -301,7 +301,7 @@ impl Candidate {
     }
 
     /// Reads the Lease, and restores a pause that it lost when it was replaced.
-    async fn read(&self) -> Result<Lease, Fault> {
+    async fn read_and_restore_pause(&self) -> Result<Lease, Fault> {
         let (name, timeout) = (&self.config.lease, self.config.timing.call);
         let mut lease = fault::timed(timeout, self.api.get(name)).await?;
         if let Some(pause) = &self.pause

@@ -95,8 +95,15 @@ impl Gate {
     /// Returns once requests may be allowed for any node.
     pub(super) async fn opened(&self) {
         let when = self.setting.borrow().when;
+        let is_open = |&enforced: &bool| {
+            when.is_on(if enforced {
+                Mode::Enforce
+            } else {
+                Mode::Observe
+            })
+        };
         // The store holds the sender, so the channel stays open.
-        let _ = self.store.modes().wait_for(|mode| when.is_on(*mode)).await;
+        let _ = self.store.ever_enforced().wait_for(is_open).await;
     }
 }
 

@@ -69,7 +69,8 @@ impl PodWatch {
         let mut events = ListWatch::new(pods, seed)
             .when_unavailable(forbidden)
             .events();
-        let mode_changes = stream::unfold(self.context.store.modes(), |mut modes| async move {
+        let modes = self.context.store.ever_enforced();
+        let mode_changes = stream::unfold(modes, |mut modes| async move {
             modes.changed().await.ok()?;
             tokio::time::sleep(MODE_DEBOUNCE).await;
             modes.mark_unchanged();

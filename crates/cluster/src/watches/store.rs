@@ -60,7 +60,7 @@ pub(crate) struct NodeStore {
     initial_mode: Mode,
     state: Mutex<State>,
     subscribers: Mutex<Vec<Subscriber>>,
-    modes: watch::Sender<Mode>,
+    ever_enforced: watch::Sender<bool>,
 }
 
 #[derive(Debug, Default)]
@@ -105,7 +105,7 @@ impl NodeStore {
             initial_mode,
             state: Mutex::default(),
             subscribers: Mutex::default(),
-            modes: watch::Sender::new(initial_mode),
+            ever_enforced: watch::Sender::new(initial_mode == Mode::Enforce),
         }
     }
 
@@ -303,10 +303,10 @@ impl NodeStore {
         self.mode_of(policy.or(state.fallback.as_ref()))
     }
 
-    /// Returns a channel that changes whenever a Node's mode does. Its value is `Enforce` if that
-    /// is the default or has ever been a Node's mode.
-    pub(crate) fn modes(&self) -> watch::Receiver<Mode> {
-        self.modes.subscribe()
+    /// Returns a channel that says whether enforce mode has ever applied. It also signals each change
+    /// of a Node's mode.
+    pub(crate) fn ever_enforced(&self) -> watch::Receiver<bool> {
+        self.ever_enforced.subscribe()
     }
 
     /// Returns whether the policy changed.
@@ -315,7 +315,7 @@ impl NodeStore {
         let mode = self.mode_of(entry.policy.as_deref());
         if mode != self.mode_of(old.as_deref()) {
             // There are two modes, so one of these is `Enforce`.
-            self.modes.send_replace(Mode::Enforce);
+            self.ever_enforced.send_replace(true);
         }
         old != entry.policy
     }

@@ -75,7 +75,7 @@ pub struct PodStats {
 pub(crate) async fn run(context: Arc<Context>, stats: Arc<PodStats>) {
     let mut backlog = context.backlog.subscribe();
     let mut authority = context.authority.clone();
-    let mut modes = context.store.modes();
+    let mut modes = context.store.ever_enforced();
     let mut passes = JoinSet::new();
     loop {
         let nodes = *backlog.borrow_and_update();

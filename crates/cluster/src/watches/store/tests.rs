@@ -87,12 +87,12 @@ fn a_policy_follows_the_labels_and_the_resolver() {
         (store.policy(&a), store.take_policy_changes()),
         (None, vec![])
     );
-    assert_eq!(*store.modes().borrow(), Mode::Observe);
+    assert!(!*store.ever_enforced().borrow());
 
     store.set_resolver(enforce("blue"));
     assert_eq!(modes(), [Mode::Enforce, Mode::Observe]);
     assert_eq!(store.take_policy_changes(), std::slice::from_ref(&a));
-    assert_eq!(*store.modes().borrow(), Mode::Enforce);
+    assert!(*store.ever_enforced().borrow());
 
     apply(&store, "b", |_| {});
     apply(&store, "a", |_| {});
