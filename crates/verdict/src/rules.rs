@@ -88,13 +88,14 @@ fn unreachable(facts: &Facts) -> Option<Ruling> {
 /// A request through the Node goes first. If that is accepted and many nodes ignore it, only a control
 /// request can tell their failure from a stalled control plane.
 fn silent_host(facts: &Facts) -> Option<Ruling> {
-    let node_had_its_turn = |age| age >= Wait::Full.duration() && facts.extent != Extent::Many;
+    let awaits_control = facts.kubelet.node_try_age.is_some() && facts.extent == Extent::Many;
     let applies = facts.peers.sight == Sight::Silent
         && facts.peers.is_witnessed
         && facts.now.since(facts.peers.began) >= IN_TREE_GRACE
         && facts.kubelet.request != Request::Impossible
         && facts.kubelet.latest_try_age >= Wait::Full.duration()
-        && facts.kubelet.node_try_age.is_none_or(node_had_its_turn)
+        && !facts.kubelet.awaits_node_echo()
+        && !awaits_control
         && !facts.deaf_watches_are_likely;
     let rule = Rule::NoPacketAndNoRequest;
     applies.then(|| by_peers(facts, Verdict::Unreachable, rule, true))

@@ -59,6 +59,14 @@ pub(crate) struct Kubelet {
     pub(crate) api_check_fails: bool,
 }
 
+impl Kubelet {
+    /// Whether a request through its Node is due, and has not had the full wait yet.
+    pub(crate) fn awaits_node_echo(&self) -> bool {
+        self.node_try_age
+            .is_some_and(|age| age < Wait::Full.duration())
+    }
+}
+
 /// The request through its pod that follows the peers' loss of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Request {

@@ -37,9 +37,7 @@ pub(crate) fn chance_to_object(facts: &Facts, mark: Ruling) -> Chance {
         && kubelet.request != Request::Impossible
         && facts.now.since(failed_at) < Wait::Full.duration();
     // A hold, a pause or observe mode may have kept that request back.
-    let node_had_its_turn = kubelet
-        .node_try_age
-        .is_none_or(|age| age >= Wait::Full.duration());
+    let node_had_its_turn = !kubelet.awaits_node_echo();
     if may_still_echo || kubelet.request == Request::Pending {
         Chance::AwaitsEcho
     } else if kubelet.left_request_unanswered
