@@ -49,11 +49,6 @@ const RULES: [(Off, MarkRule); 6] = [
 
 /// Returns the first mark that is due, or else the node's state. `None` while it is too early to tell.
 pub(crate) fn judge(facts: &Facts) -> Option<Ruling> {
-    if !facts.switches.verification && facts.peers.sight == Sight::Unverifiable {
-        // Only in tests, to show what verification prevents: failure reports alone mark the node.
-        let mark = (Verdict::Unreachable, Rule::NoPacketFromHost);
-        return Some(by_kubelet(mark, facts.peers.suspected_since?, true));
-    }
     let mut rules = RULES.iter().filter(|(name, _)| facts.switches.is_on(*name));
     let mark = rules.find_map(|(_, rule)| rule(facts));
     debug_assert!(mark.is_none_or(|mark| mark.is_mark() && mark.began <= facts.now));

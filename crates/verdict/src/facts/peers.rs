@@ -95,7 +95,18 @@ impl View<'_> {
                 None => Sight::TooEarly,
             },
         };
-        self.unverified(node, sight)
+        let peers = self.unverified(node, sight);
+        if sight == Sight::Unverifiable && !self.switches.verification {
+            // A test shows what verification prevents: failure reports then count as witnesses.
+            return Peers {
+                sight: Sight::Silent,
+                began: peers.suspected_since.unwrap_or(self.now),
+                is_witnessed: true,
+                both_paths_failed: true,
+                ..peers
+            };
+        }
+        peers
     }
 
     /// The facts without any verifier's answer.

@@ -62,18 +62,6 @@ fn unreachable_needs_witnesses_for_the_whole_threshold() {
 }
 
 #[test]
-fn without_verification_a_report_marks_only_after_the_timeout() {
-    let mut facts = Facts::crashed();
-    facts.switches.verification = false;
-    facts.peers.sight = Sight::Unverifiable;
-    each_prevents(
-        &facts,
-        is_marked,
-        &[|facts| facts.peers.sight = Sight::TooEarly],
-    );
-}
-
-#[test]
 fn weak_evidence_marks_no_ready_node_whose_kubelet_may_live() {
     each_causes(
         &weak(),
