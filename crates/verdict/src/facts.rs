@@ -76,6 +76,16 @@ pub(crate) struct Limits {
     pub(crate) has_several_zones: bool,
 }
 
+/// What has disturbed this aggregator within one detection interval.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Disruptions {
+    pub(crate) stall: bool,
+    pub(crate) election_or_outage: bool,
+    /// The node's own failure can have caused that election or API outage.
+    pub(crate) node_explains_it: bool,
+    pub(crate) lost_quorum: bool,
+}
+
 impl View<'_> {
     pub(crate) fn facts(&self, node: &Node) -> Facts {
         let (now, peers) = (self.now, self.peers(node));

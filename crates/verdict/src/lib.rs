@@ -6,15 +6,24 @@
 //!
 //! # How a failure becomes a decision
 //!
-//! Data flows in one direction. To review when a node is marked, start at `rules.rs`.
+//! To review when a node is marked, start at `rules.rs`.
 //!
 //! | step | what happens | where |
 //! | --- | --- | --- |
 //! | 1. Evidence | Each input updates the evidence about a node, through named transitions. | `judge/reports.rs`, `judge/updates.rs`; `state.rs` |
 //! | 2. Facts | On each tick, the evidence yields one plain value of facts for the node. | `facts.rs` |
 //! | 3. Rules | The first rule that applies to those facts gives the ruling. | `rules.rs` |
-//! | 4. Holds | Holds and circuit breakers can delay a mark, but never change the ruling. | `rules/holds.rs`, `judge/gate.rs` |
-//! | 5. Decision | The judge emits the decision, and withdraws it if it would not make it again. | `judge/decide.rs` |
+//! | 4. Holds | Holds and circuit breakers can delay a mark, but never change the ruling. | `rules/holds.rs` |
+//! | 5. Decision | The leader emits one decision at a time, given a live Node watch and a fresh Lease read. It withdraws one that it would not make again. | `judge/gate.rs`, `judge/decide.rs` |
+//!
+//! Rules and holds change nothing. The judge stores three of its results, which later ticks read as
+//! evidence:
+//!
+//! - its verdicts and marks, for flap damping and the circuit breakers (`state/marks.rs`);
+//! - when a node lost its proof of life, so that a returning agent revives no older proof
+//!   (`judge/proofs.rs`);
+//! - that a heartbeat has refuted the witnesses, until the kubelet is silent or the node answers
+//!   (`state/objections.rs`).
 //!
 //! The judge also asks for evidence. A failure report ([`Input::Claim`]) comes about a second after a
 //! crash, and opens a *case*. The leader then reads the node's Lease ([`Output::ReadLease`]), and has

@@ -3,7 +3,7 @@
 use swimlet_protocol::Moment;
 
 use super::Judge;
-use crate::facts::{Facts, Limits};
+use crate::facts::{Disruptions, Facts, Limits};
 use crate::rules::holds::{self, Chance, Quorum};
 use crate::rules::{self, Ruling};
 use crate::state::{Node, Write, WriteState};
@@ -101,19 +101,19 @@ impl Judge {
         })
     }
 
-    /// Whether this process may mark the node now. The leader waits one detection interval after a
-    /// process pause, an election, an API outage or a loss of quorum. A silent kubelet, or a mark that
-    /// needs no quorum, skips the last of these waits, so that a flapping quorum cannot postpone it for ever.
+    /// Whether this process leads, and its view is current enough to mark the node.
     pub(super) fn may_write(&self, node: &Node, facts: &Facts, ruling: Option<Ruling>) -> bool {
-        let has_settled = |at: Option<Moment>| !at.is_younger(self.now, node.profile.detection());
+        let is_recent = |at: Option<Moment>| at.is_younger(self.now, node.profile.detection());
         let disrupted_at = latest([self.leadership.elected_at(), self.api.recovered_at()]);
+        let recent = Disruptions {
+            stall: is_recent(self.resumed_at),
+            election_or_outage: is_recent(disrupted_at),
+            node_explains_it: explains_disruption(self.now, node),
+            lost_quorum: is_recent(self.breakers.quorum_regained_at()),
+        };
         self.leadership.is_leader()
             && self.api.is_current()
-            && has_settled(self.resumed_at)
-            && (has_settled(disrupted_at) || explains_disruption(self.now, node))
-            && (has_settled(self.breakers.quorum_regained_at())
-                || ruling.is_some_and(|mark| !holds::needs_quorum(mark))
-                || facts.kubelet.is_silent_for_breakers)
+            && !holds::stale_view(facts, recent, ruling)
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{Ruling, announced_shutdown, dead_kubelet_port, no_proof_of_life, silent_host};
 use crate::constants::IN_TREE_GRACE;
-use crate::facts::{Facts, Limits, Request};
+use crate::facts::{Disruptions, Facts, Limits, Request};
 use crate::suspicion::Extent;
 use crate::switches::Off;
 use crate::verdict::{Rule, Verdict};
@@ -90,6 +90,16 @@ fn hold_or_pause(limits: &Limits) -> Option<Rule> {
     hold.or(limits.is_paused.then_some(Rule::Paused))
 }
 
+/// Keeps a leader from marking on what it missed: it waits one detection interval after a stall, an
+/// election, an API outage or a loss of quorum. A silent kubelet, or a mark that needs no quorum, skips
+/// the last of these waits, so that a flapping quorum cannot postpone it for ever.
+pub(crate) fn stale_view(facts: &Facts, recent: Disruptions, ruling: Option<Ruling>) -> bool {
+    let rests_on_quorum = ruling.is_none_or(needs_quorum) && !facts.kubelet.is_silent_for_breakers;
+    recent.stall
+        || (recent.election_or_outage && !recent.node_explains_it)
+        || (recent.lost_quorum && rests_on_quorum)
+}
+
 /// Keeps a brief outage from starting a failover: the Node waits until the failure is `delay` old, and
 /// its pods do not. Returns the time that remains, if any.
 ///
@@ -142,7 +152,7 @@ pub(crate) fn quorum(facts: &Facts, limits: &Limits, mark: Ruling) -> Quorum {
 }
 
 /// Whether a partition could explain the evidence. It cannot make an agent find its own kubelet dead.
-pub(crate) fn needs_quorum(mark: Ruling) -> bool {
+fn needs_quorum(mark: Ruling) -> bool {
     mark.rule != Rule::AgentSaysKubeletFails
 }
 
