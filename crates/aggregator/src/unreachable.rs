@@ -2,7 +2,7 @@
 //!
 //! The judge emits no decision for such a Node, because its condition needs no change.
 
-use swimlet_verdict::{Brakes, Explanation, Judge, NodeRef, Verdict};
+use swimlet_verdict::{Brakes, Explanation, Judge, NodeRef};
 
 /// The reason that the node lifecycle controller sets when heartbeats have stopped.
 pub(crate) const IN_TREE_REASON: &str = "NodeStatusUnknown";
@@ -25,12 +25,10 @@ const fn is_tripped(brakes: &Brakes) -> bool {
 }
 
 pub(super) fn confirms(explanation: &Explanation, restricted: bool) -> bool {
-    let found = explanation.found.as_ref();
-    let unreachable = found.is_some_and(|it| it.ripe && it.verdict == Verdict::Unreachable);
     // Stopped heartbeats show that the fault is not in the leader's own view of the network.
     let ready = explanation.seen.ready.as_ref();
     let heartbeats_stopped = ready.is_some_and(|ready| ready.reason == IN_TREE_REASON);
-    unreachable && explanation.may_write && (heartbeats_stopped || !restricted)
+    explanation.is_confirmed_unreachable() && (heartbeats_stopped || !restricted)
 }
 
 #[cfg(test)]

@@ -135,6 +135,14 @@ impl Checker {
         wrong.into_iter().chain(hasty).collect()
     }
 
+    /// Returns whether a mark at the time of the latest observation would violate [`Rule::NotWrong`].
+    #[must_use]
+    pub fn would_be_wrong(&self, node: usize) -> bool {
+        self.nodes.get(node).is_some_and(|history| {
+            history.last_renewal == Some(self.now) && !self.looks_dead(node, history)
+        })
+    }
+
     /// Returns how many failures and marks were held to each rule, and how many were exempt.
     #[must_use]
     pub const fn tally(&self) -> &Tally {
@@ -199,9 +207,7 @@ impl Checker {
 
     fn not_wrong(&mut self, node: usize, history: &History) -> Option<Violation> {
         let is_live = history.last_renewal == Some(self.now);
-        let exempt = (is_live || history.is_intermittent)
-            && self.is_within(history.looked_dead, RENEWAL)
-            && !self.others_echo(node);
+        let exempt = (is_live || history.is_intermittent) && self.looks_dead(node, history);
         self.tally
             .not_wrong
             .record(exempt.then_some(Exemption::NoPeersAndNoEcho));
@@ -209,6 +215,10 @@ impl Checker {
             rule: Rule::NotWrong,
             text: format!("node {node} was marked, although its kubelet could renew a Lease"),
         })
+    }
+
+    fn looks_dead(&self, node: usize, history: &History) -> bool {
+        self.is_within(history.looked_dead, RENEWAL) && !self.others_echo(node)
     }
 
     fn not_hasty(&mut self, node: usize, history: &History) -> Option<Violation> {

@@ -3,6 +3,7 @@
 mod pods;
 mod sessions;
 mod store;
+mod workloads;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use swimlet_cluster::election::state::{Action, Seen, Timing};
 use swimlet_cluster::watches::regime::Look;
 use swimlet_protocol::Moment;
 use swimlet_verdict::{
-    Decision, HeartbeatRequest, LeaseRead, NodeRef, NodeRoute, Routes, WriteOutcome,
+    Decision, HeartbeatRequest, LeaseRead, NodeRef, NodeRoute, ReadyStatus, Routes, WriteOutcome,
 };
 
 use crate::env::Env;
@@ -23,6 +24,7 @@ use crate::units::Span;
 use pods::AgentPods;
 use sessions::Sessions;
 use store::{NewNode, Reported, Store};
+use workloads::Workloads;
 
 /// The period of the node lifecycle controller.
 const MONITOR_PERIOD: Duration = Duration::from_secs(5);
@@ -32,6 +34,7 @@ const MONITOR_PERIOD: Duration = Duration::from_secs(5);
 pub(crate) struct ApiServer {
     store: Store,
     pods: AgentPods,
+    pub(crate) workloads: Workloads,
     sessions: Sessions,
     down: FaultCount,
     /// Faults that put the pause annotation on the election's Lease.
@@ -124,6 +127,18 @@ impl ApiServer {
     pub(crate) fn renew_lease(&mut self, env: &Env, node: NodeId) {
         let now = env.now();
         self.store.renew(node, now, env.hosts.wall_clock(node, now));
+        self.restore_pods(node);
+    }
+
+    /// A kubelet that reaches the server restores its pods, once it has reverted its Node's Unknown.
+    fn restore_pods(&mut self, node: NodeId) {
+        if self
+            .store
+            .ready(node)
+            .is_some_and(|ready| ready.status != ReadyStatus::Unknown)
+        {
+            self.workloads.restore(node);
+        }
     }
 
     /// Resets a heartbeat request, as part of the status report that follows.
@@ -142,6 +157,7 @@ impl ApiServer {
             self.store
                 .report(node, now, address, clock_us, shutting_down)
         {
+            self.restore_pods(node);
             if let Some(ours) = reverted {
                 env.record(What::TakenBack { node, ours });
             }
@@ -180,7 +196,11 @@ impl ApiServer {
     pub(crate) fn monitor_nodes(&mut self, env: &mut Env) {
         let grace = env.topology().in_tree_grace.duration();
         for node in env.hosts.ids() {
+            let was_ready = !self.store.announces_shutdown(node);
             if !self.is_down() && self.store.mark_if_expired(node, env.now(), grace) {
+                if was_ready {
+                    self.workloads.mark_all(node);
+                }
                 env.record(What::InTree { node });
                 self.publish_node(env, node);
             }
@@ -202,6 +222,7 @@ impl ApiServer {
     pub(crate) fn report_pod(&mut self, env: &mut Env, node: NodeId, status: PodStatus) {
         if let Some(is_echo) = self.pods.observe(env.now(), node, status) {
             env.recorder.count().heartbeat_echoes += u64::from(is_echo);
+            self.restore_pods(node);
             self.publish_pod(env, node);
         }
     }

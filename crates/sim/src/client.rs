@@ -1,6 +1,6 @@
 //! An aggregator's Kubernetes client: its watch, its candidacy, its Lease reads and its writes.
 //!
-//! The election, the Lease observer, the write queue, the write attempt and all limits are those of
+//! The election, the Lease observer, the writer, the pod marker and all limits are those of
 //! `swimlet-cluster`. Only the calls around them are modelled.
 
 mod attempt;
@@ -8,6 +8,7 @@ mod calls;
 mod connections;
 mod election;
 mod node_requests;
+mod pods;
 mod watch;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -36,6 +37,7 @@ use attempt::Attempt;
 use calls::InFlight;
 use connections::{Connections, Pool, Status};
 use election::Elector;
+use pods::PodMarker;
 use watch::NodeWatch;
 
 /// The timeout of every call but a list.
@@ -57,6 +59,7 @@ pub(crate) struct KubeClient {
     lease_reads: VecDeque<NodeRef>,
     lease_reads_in_flight: usize,
     writes: Schedule,
+    pods: PodMarker,
     /// The mode of each node's latest decision, which is the one that `writes` keeps.
     modes: BTreeMap<NodeName, Mode>,
     routes: BTreeMap<NodeName, Routes>,
@@ -142,6 +145,7 @@ impl KubeClient {
             lease_reads: VecDeque::new(),
             lease_reads_in_flight: 0,
             writes: Schedule::new(now, Arc::default(), seed),
+            pods: PodMarker::new(now, seed),
             modes: BTreeMap::new(),
             routes: BTreeMap::new(),
             node_requests_in_flight: 0,
@@ -237,8 +241,13 @@ impl KubeClient {
             let now = self.now(env);
             let tasks = match work.0.pop_front()? {
                 Task::Notify(input) => {
-                    if let Input::Leadership(leads) = input {
-                        env.recorder.record_leadership(env.now(), self.me, leads);
+                    match &input {
+                        Input::Leadership(leads) => {
+                            env.recorder.record_leadership(env.now(), self.me, *leads)
+                        }
+                        Input::Node(seen) => self.pods.marks.see(now, seen),
+                        Input::NodeGone(node) => self.pods.marks.forget(node),
+                        _ => {}
                     }
                     return Some(input);
                 }
@@ -511,10 +520,11 @@ impl KubeClient {
         let policy = judge.policy(&decision.node);
         let mode = policy.map_or(Mode::Enforce, |policy| policy.mode);
         self.modes.insert(decision.node.name.clone(), mode);
-        match self
-            .writes
-            .submit(self.now(env), Submission::of(judge, decision))
-        {
+        let now = self.now(env);
+        self.pods
+            .marks
+            .decided(now, &decision.node, decision.verdict);
+        match self.writes.submit(now, Submission::of(judge, decision)) {
             Ok(()) => Task::StartWrites,
             Err(refused) => Task::ReportWrite(refused, WriteOutcome::Failed),
         }
@@ -539,8 +549,9 @@ impl KubeClient {
             attempt::Next::Call(attempt, operation) => {
                 self.call(env, api, Call::Write(attempt), operation);
             }
-            attempt::Next::Done(decision, end) => {
-                // Workload pods are not modelled, so they are all marked as the attempt ends.
+            attempt::Next::Done(begun, end) => {
+                self.pass_to_pod_marker(env, api, &begun, &end);
+                let decision = begun.decision;
                 if matches!(end, End::PodsOnly(Mode::Enforce))
                     && let Some(node) = env.hosts.named(&decision.node.name)
                 {
@@ -551,7 +562,7 @@ impl KubeClient {
                         kubelet_wrote: api.store().kubelet_wrote(node),
                     });
                 }
-                let ended = self.writes.ended(self.now(env), *decision, end.outcome());
+                let ended = self.writes.ended(self.now(env), decision, end.outcome());
                 if let Ended::Tell(decision, outcome) = ended {
                     return vec![Task::ReportWrite(decision, outcome)];
                 }

@@ -28,6 +28,8 @@ pub(crate) enum Event {
     Wake(MemberId),
     /// A process that was frozen or busy can run again.
     Resume(MemberId),
+    /// An aggregator's pod marker has work to do.
+    PollPods(MemberId),
     /// A packet arrives at the host of `to`.
     Packet {
         from: MemberId,
@@ -71,6 +73,7 @@ impl Event {
             Self::KubeletRequest(job) => (6, job.node.0, job.start),
             Self::StartProcess { member, boot } => (7, member.0, *boot),
             Self::Resume(_)
+            | Self::PollPods(_)
             | Self::RetransmitSyn(_)
             | Self::KubeletTimer(_)
             | Self::MonitorNodes

@@ -2,7 +2,8 @@
 //!
 //! Each invariant is a checker over the records and the ground truth. The first three are those of
 //! `swimlet-checker`, which lists their exemptions. The others have none. A mark of pods alone is
-//! checked against `NotWrong`, `NotHasty`, `Fresh` and `Obedient`, like the mark of a Node.
+//! checked against `NotWrong`, `NotHasty`, `Fresh` and `Obedient`, like the mark of a Node. Each
+//! patch of a pod is checked against `NotWrong` and `Obedient`, and a marked Node's pods against `NotLater`.
 //!
 //! | Invariant | Requirement |
 //! | --- | --- |
@@ -190,6 +191,14 @@ pub trait Facts {
     }
     /// Returns whether the Node's Ready condition announces a graceful shutdown.
     fn announces_shutdown(&self, _node: NodeId) -> bool {
+        false
+    }
+    /// Returns the time and the node of each pod that an aggregator has marked, in order.
+    fn pod_patches(&self) -> &[(Moment, NodeId)] {
+        &[]
+    }
+    /// Returns whether the Node has swimlet's mark, and still has a Ready pod.
+    fn has_pending_pods(&self, _node: NodeId) -> bool {
         false
     }
     /// Returns whether a firewall may answer a check of the node's kubelet port in its place.

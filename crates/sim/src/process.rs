@@ -254,6 +254,15 @@ impl Process {
         }
     }
 
+    /// Handles [`Event::PollPods`]. A frozen process polls again at its next timer.
+    pub(crate) fn poll_pods(&mut self, io: &mut Io<'_>) {
+        if self.can_run(io.env)
+            && let Some(client) = self.instance.as_deref_mut().and_then(Instance::client)
+        {
+            client.poll_pods(io.env, io.api);
+        }
+    }
+
     /// Handles [`Event::Wake`].
     pub(crate) fn wake(&mut self, io: &mut Io<'_>) {
         if self.is_idle(io.env) {

@@ -132,7 +132,7 @@ pub enum What {
         /// When the kubelet last wrote the Node's status.
         kubelet_wrote: Option<Moment>,
     },
-    /// An aggregator marked a node's pods, and left its Node unchanged.
+    /// An aggregator began to mark a node's pods, and left its Node unchanged.
     PodsMarked {
         /// The aggregator that marked the pods.
         by: MemberId,

@@ -12,9 +12,9 @@
 //! | `Settings` | `settings.rs` | The scenario's pools, database pods and fencer |
 //! | `Env` | `env.rs` | The parts above, passed as one argument |
 //! | `Links` | `link.rs` | Each member's QUIC endpoint: links, dials, handshakes and streams |
-//! | `ApiServer` | `api.rs` | Nodes, Leases, agent pods and open watches |
+//! | `ApiServer` | `api.rs` | Nodes, Leases, pods and open watches |
 //! | `Kubelets` | `kubelet.rs` | Lease renewals, status reports and pod watches |
-//! | `KubeClient` | `client.rs` | One aggregator's API calls, around the production election and writer |
+//! | `KubeClient` | `client.rs` | One aggregator's API calls, around the production election, writer and pod marker |
 //! | `Processes` | `process.rs` | Each member's inbox, CPU time, production roles and `KubeClient` |
 //! | `Machines` | `machines.rs` | None. It borrows the parts above to boot, stop or add a machine |
 //! | `Injector` | `inject.rs` | Scheduled and active faults |
@@ -158,6 +158,7 @@ impl World {
         match event {
             Event::Wake(member) => machines.with_process(member, Process::wake),
             Event::Resume(member) => machines.with_process(member, Process::resume),
+            Event::PollPods(member) => machines.with_process(member, Process::poll_pods),
             Event::Packet { from, to, packet } => machines.deliver_packet(from, to, packet),
             Event::Process(to, event) => machines.deliver_event(to, event),
             Event::FromApi(to, event) => {

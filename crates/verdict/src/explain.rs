@@ -92,3 +92,13 @@ pub struct OwnWord {
     /// The time since which the agent has reported that the API server is unreachable.
     pub api_fails_since: Option<Moment>,
 }
+
+impl Explanation {
+    /// Returns whether the evidence for [`Verdict::Unreachable`] is complete, and the judge may write.
+    #[must_use]
+    pub fn is_confirmed_unreachable(&self) -> bool {
+        let found = self.found.as_ref();
+        self.may_write
+            && found.is_some_and(|found| found.ripe && found.verdict == Verdict::Unreachable)
+    }
+}

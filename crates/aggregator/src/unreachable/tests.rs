@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use swimlet_protocol::{MemberKey, Moment};
-use swimlet_verdict::{Config, Input, NodeSeen, ReadyCondition, ReadyStatus};
+use swimlet_verdict::{Config, Input, NodeSeen, ReadyCondition, ReadyStatus, Verdict};
 
 use super::*;
 

@@ -5,7 +5,7 @@ use swimlet_cluster::connection::fault::Fault;
 use swimlet_cluster::writes::writer::machine::{End, Now, Step, Stored, Unknown};
 use swimlet_cluster::writes::writer::schedule::Begun;
 use swimlet_protocol::Moment;
-use swimlet_verdict::{Decision, NodeSeen, ReadyStatus, WriteOutcome};
+use swimlet_verdict::{NodeSeen, ReadyStatus, WriteOutcome};
 
 use crate::event::{Operation, Reply};
 use crate::scheduler::LocalClock;
@@ -20,7 +20,7 @@ pub(super) struct Attempt {
 /// What an attempt needs next.
 pub(super) enum Next {
     Call(Box<Attempt>, Operation),
-    Done(Box<Decision>, End),
+    Done(Box<Begun>, End),
 }
 
 impl Attempt {
@@ -39,7 +39,7 @@ impl Attempt {
                 version: patch.version,
                 evidence_began: clock.global(decision.evidence.began),
             },
-            Step::Done(end) => return Next::Done(Box::new(self.begun.decision), end.clone()),
+            Step::Done(end) => return Next::Done(Box::new(self.begun), end.clone()),
         };
         Next::Call(self, operation)
     }

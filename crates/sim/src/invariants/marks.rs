@@ -162,10 +162,12 @@ impl Checker for Once {
 pub(super) struct Obedient {
     pauses: BTreeMap<FaultId, Moment>,
     holds: BTreeMap<FaultId, (Moment, BTreeSet<NodeId>)>,
+    pod_patches_checked: usize,
 }
 
 impl Checker for Obedient {
-    fn record(&mut self, _: &dyn Facts, record: &Record, reporter: &mut Reporter<'_>) {
+    fn record(&mut self, facts: &dyn Facts, record: &Record, reporter: &mut Reporter<'_>) {
+        self.check_pods_until(facts, record.at, reporter);
         match &record.what {
             What::FaultBegan { id, fault, nodes } => match fault {
                 Fault::Pause => {
@@ -188,20 +190,39 @@ impl Checker for Obedient {
                 }
             }
             What::Written { node, .. } | What::PodsMarked { node, .. } => {
-                let is_paused = |since: &Moment| record.at.since(*since) > PAUSE_SEEN_WITHIN;
-                if self.pauses.values().any(is_paused) {
-                    let text = format!("node {} was marked during a pause", node.0);
-                    reporter.add(Name::Obedient, text);
-                }
-                let is_on_hold = |(since, nodes): &(Moment, BTreeSet<NodeId>)| {
-                    record.at.since(*since) > HOLD_SEEN_WITHIN && nodes.contains(node)
-                };
-                if self.holds.values().any(is_on_hold) {
-                    let text = format!("node {} was marked while it was on hold", node.0);
-                    reporter.add(Name::Obedient, text);
-                }
+                self.check(record.at, *node, "node", reporter);
             }
             _ => {}
+        }
+    }
+
+    fn check_state(&mut self, facts: &dyn Facts, reporter: &mut Reporter<'_>) {
+        self.check_pods_until(facts, facts.now(), reporter);
+    }
+}
+
+impl Obedient {
+    fn check_pods_until(&mut self, facts: &dyn Facts, until: Moment, reporter: &mut Reporter<'_>) {
+        while let Some(&(at, node)) = facts.pod_patches().get(self.pod_patches_checked)
+            && at <= until
+        {
+            self.pod_patches_checked += 1;
+            self.check(at, node, "a pod of node", reporter);
+        }
+    }
+
+    fn check(&self, at: Moment, node: NodeId, what: &str, reporter: &mut Reporter<'_>) {
+        let is_paused = |since: &Moment| at.since(*since) > PAUSE_SEEN_WITHIN;
+        if self.pauses.values().any(is_paused) {
+            let text = format!("{what} {} was marked during a pause", node.0);
+            reporter.add(Name::Obedient, text);
+        }
+        let is_on_hold = |(since, nodes): &(Moment, BTreeSet<NodeId>)| {
+            at.since(*since) > HOLD_SEEN_WITHIN && nodes.contains(&node)
+        };
+        if self.holds.values().any(is_on_hold) {
+            let text = format!("{what} {} was marked while it was on hold", node.0);
+            reporter.add(Name::Obedient, text);
         }
     }
 }

@@ -1,5 +1,6 @@
 //! The three rules of `swimlet-checker`, and the translation of a world into its ground truth.
 
+mod pods;
 mod requests;
 
 use std::collections::BTreeMap;
@@ -25,6 +26,7 @@ const ELECTION: Duration = Duration::from_secs(25);
 #[derive(Default)]
 pub(super) struct Rules {
     checker: checker::Checker,
+    pods: pods::Pods,
     settings: Settings,
     observed: Moment,
     faults: BTreeMap<FaultId, Active>,
@@ -127,6 +129,7 @@ impl Checker for Rules {
             self.checker.observe(now.since(Moment::ORIGIN), &cluster),
             found,
         );
+        self.pods.observe(facts, &self.checker, &cluster, found);
         self.observed = now;
         self.faults
             .retain(|_, active| active.until.is_none_or(|until| until > now));

@@ -149,7 +149,7 @@ impl Instance {
         Some(&mut self.aggregator.as_mut()?.0)
     }
 
-    fn client(&mut self) -> Option<&mut KubeClient> {
+    pub(super) fn client(&mut self) -> Option<&mut KubeClient> {
         Some(&mut self.aggregator.as_mut()?.1)
     }
 
@@ -233,6 +233,9 @@ impl Instance {
         self.proof.handle(now, proof::Input::Wake);
         self.drain(io);
         self.apply_settings(io);
+        if let Some((aggregator, client)) = self.aggregator.as_deref_mut() {
+            client.confirm_pods(io.env, aggregator.judge());
+        }
     }
 
     /// Lets an aggregator notice that it was paused, before it reads anything.

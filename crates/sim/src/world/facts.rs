@@ -146,6 +146,14 @@ impl Facts for World {
         self.api.store().announces_shutdown(node)
     }
 
+    fn pod_patches(&self) -> &[(Moment, NodeId)] {
+        self.api.workloads.patches()
+    }
+
+    fn has_pending_pods(&self, node: NodeId) -> bool {
+        self.ready(node).is_some_and(|ready| ready.ours) && self.api.workloads.ready(node) > 0
+    }
+
     fn rejects_checks_of(&self, node: NodeId) -> bool {
         self.env.net.rejects_checks_of(node)
     }

@@ -49,6 +49,8 @@ struct FakeRun {
     led: bool,
     verdict: (Verdict, Rule),
     has_aggregator: bool,
+    pod_patches: Vec<(Moment, NodeId)>,
+    has_pending_pods: bool,
 }
 
 impl Default for FakeRun {
@@ -70,6 +72,8 @@ impl Default for FakeRun {
             led: true,
             verdict: (Verdict::Alive, Rule::AgentAnswers),
             has_aggregator: true,
+            pod_patches: Vec::new(),
+            has_pending_pods: false,
         }
     }
 }
@@ -140,6 +144,18 @@ impl Facts for FakeRun {
 
     fn agent_of(&self, node: NodeId) -> Option<MemberId> {
         Some(MemberId(node.0))
+    }
+
+    fn pod_patches(&self) -> &[(Moment, NodeId)] {
+        &self.pod_patches
+    }
+
+    fn has_pending_pods(&self, _: NodeId) -> bool {
+        self.has_pending_pods
+    }
+
+    fn leader_host(&self) -> Option<NodeId> {
+        self.has_pending_pods.then_some(NodeId(1))
     }
 
     fn is_aggregator(&self, member: MemberId) -> bool {
@@ -285,6 +301,56 @@ fn a_mark_during_a_pause_or_hold_violates_obedient() {
     };
     let removed = record(90, What::Removed { node: NODE });
     assert_eq!(violated(&crashed(), &[began(hold), removed, marked]), []);
+}
+
+/// Returns what a run violates from 101 s to 170 s, if `fault` begins first and a pod is patched at `patched`.
+fn violated_by_pods(mut facts: FakeRun, fault: Option<Fault>, patched: Option<u64>) -> Vec<Name> {
+    let mut invariants = Invariants::all();
+    let began = fault.map(|fault| {
+        record(
+            100,
+            What::FaultBegan {
+                id: FaultId(0),
+                fault,
+                nodes: vec![NODE],
+            },
+        )
+    });
+    invariants.records(&facts, began.as_slice());
+    for second in 101..170 {
+        facts.now = at(second);
+        if patched == Some(second) {
+            facts.pod_patches.push((facts.now, NODE));
+        }
+        invariants.look(&facts);
+    }
+    invariants
+        .violations()
+        .iter()
+        .map(|violation| violation.name)
+        .collect()
+}
+
+#[test]
+fn a_patch_of_a_live_or_held_nodes_pod_is_a_violation() {
+    let violated = |facts, fault| violated_by_pods(facts, fault, Some(120));
+    assert_eq!(violated(crashed(), None), []);
+    assert_eq!(violated(FakeRun::default(), None), [Name::NotWrong]);
+    let target = Target::Nodes(vec![0]);
+    for fault in [Fault::Pause, Fault::Hold { target }] {
+        assert_eq!(violated(crashed(), Some(fault)), [Name::Obedient]);
+    }
+}
+
+#[test]
+fn pods_that_do_not_follow_their_node_violate_not_later() {
+    let pending = || FakeRun {
+        has_pending_pods: true,
+        ..crashed()
+    };
+    assert_eq!(violated_by_pods(pending(), None, None), [Name::NotLater]);
+    assert_eq!(violated_by_pods(pending(), None, Some(130)), []);
+    assert_eq!(violated_by_pods(pending(), Some(Fault::Pause), None), []);
 }
 
 #[test]

@@ -1,0 +1,111 @@
+//! The production pod marker in a small simulated cluster.
+
+use std::time::Duration;
+
+use swimlet_sim::fault::{Return, Target};
+use swimlet_sim::invariants::Facts;
+use swimlet_sim::record::NodeId;
+use swimlet_sim::{Fault, Network, Span, Topology, World};
+use swimlet_verdict::ReadyStatus;
+
+const NODE: NodeId = NodeId(6);
+const PODS: usize = 3;
+
+const fn secs(seconds: u64) -> Duration {
+    Duration::from_secs(seconds)
+}
+
+fn target() -> Target {
+    Target::Nodes(vec![NODE.0])
+}
+
+fn crash(target: Target) -> Fault {
+    let returns = Return::Same;
+    Fault::Crash { target, returns }
+}
+
+fn settled(topology: Topology) -> World {
+    let topology = Topology {
+        nodes: 10,
+        ..topology
+    };
+    let mut world = World::new(&topology, &Network::default(), 1).unwrap();
+    world.run_for(secs(20));
+    world
+}
+
+fn patched(world: &World) -> usize {
+    let patches = world.pod_patches().iter();
+    patches.filter(|(_, node)| *node == NODE).count()
+}
+
+fn is_unknown(world: &World) -> bool {
+    world.ready(NODE).unwrap().status == ReadyStatus::Unknown
+}
+
+/// A cluster whose leader has just marked a crashed Node, and none of its pods.
+fn just_marked() -> World {
+    let mut world = settled(Topology::default());
+    world.inject(crash(target()));
+    assert!(world.run_until(secs(20), is_unknown));
+    assert_eq!(patched(&world), 0);
+    world
+}
+
+#[test]
+fn a_new_leader_marks_the_pods_that_its_predecessor_left() {
+    let mut world = just_marked();
+    assert!(world.run_until(secs(1), |world| patched(world) > 0));
+    world.inject(crash(Target::LeaderHost));
+    world.run_for(secs(1));
+    assert!(world.has_pending_pods(NODE));
+    world.run_for(secs(20));
+    assert_eq!(patched(&world), PODS);
+}
+
+#[test]
+fn a_hold_stops_the_pods_even_if_the_watch_does_not_show_it() {
+    let mut world = just_marked();
+    world.inject(Fault::WatchLag {
+        by: Span::from_secs(10),
+    });
+    let hold = world.inject(Fault::Hold { target: target() });
+    world.run_for(secs(30));
+    assert_eq!(patched(&world), 0);
+    world.end(hold);
+    world.run_for(secs(15));
+    assert_eq!(patched(&world), PODS);
+}
+
+#[test]
+fn pods_precede_a_delayed_mark() {
+    let mut world = settled(Topology {
+        node_mark_delay: Span::from_secs(40),
+        ..Topology::default()
+    });
+    world.inject(crash(target()));
+    world.run_for(secs(10));
+    assert_eq!(patched(&world), PODS);
+    assert!(!is_unknown(&world));
+}
+
+/// Kubernetes marks no pods when it turns `Ready=False` into Unknown.
+#[test]
+fn pods_that_kubernetes_left_ready_are_marked_after_a_pause() {
+    let mut world = settled(Topology {
+        in_tree_grace: Span::from_secs(50),
+        ..Topology::default()
+    });
+    let pause = world.inject(Fault::Pause);
+    world.inject(Fault::Shutdown {
+        target: target(),
+        grace: Span::from_secs(15),
+        halt: Some(Span::from_secs(2)),
+    });
+    world.run_for(secs(100));
+    assert!(is_unknown(&world) && !world.ready(NODE).unwrap().ours);
+    assert_eq!(patched(&world), 0);
+    world.end(pause);
+    world.run_for(secs(20));
+    assert_eq!(patched(&world), PODS);
+}
