@@ -22,7 +22,7 @@ chaos *options:
 fast:
     cargo test --workspace --lib --test judge
 
-# Switch off each condition of the judge, and fail if no test notices; or only some: `just mutants --sample 60 --seed 7`.
+# Switch off each condition of the judge and the pod marker, and fail if no test notices; or only some: `just mutants --sample 60 --seed 7`.
 mutants *options:
     tests/mutants/run {{options}}
 

@@ -1,4 +1,4 @@
-//! The module that mutants.py adds to its copy of the judge. Each process runs one test.
+//! The module that mutants.py adds to its copy of each crate. Each process runs one test.
 
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
@@ -17,6 +17,8 @@ static CONDITIONS: AtomicUsize = AtomicUsize::new(0);
 /// test's cost, and the mutants that would have changed a value.
 pub(crate) fn condition(number: usize, off: bool, value: bool) -> bool {
     if let Some(selected) = *MUTANT {
+        // A mutant may turn a loop into an endless one.
+        assert!(CONDITIONS.fetch_add(1, Relaxed) < 20 * COST_MAX * CONDITIONS_PER_COST);
         return if selected == number { off } else { value };
     }
     if value != off && !IS_REPORTED[number].swap(true, Relaxed) {

@@ -1,7 +1,7 @@
-"""Switches off one condition of the judge at a time, and fails if no test notices.
+"""Switches off one condition of the judge or the pod marker at a time, and fails if no test notices.
 
 An operand of && becomes true, an operand of || false, and a lone `if` condition or match guard false. The condition's
-side effects remain. A copy of the crate is compiled once with all mutants, and an environment variable selects one.
+side effects remain. A copy of the code is compiled once with all mutants, and an environment variable selects one.
 Each mutant faces only the fast tests in which it would change a value: unit tests first, then the cheapest.
 """
 
@@ -20,18 +20,20 @@ from pathlib import Path
 import tree_sitter_rust
 from tree_sitter import Language, Node, Parser
 
-CRATE = Path("crates/verdict")
-SOURCE = CRATE / "src"
+JUDGE = Path("crates/verdict/src")
+CLIENT = Path("crates/cluster/src")
+POD_MARKER = CLIENT / "writes/pods/machine"
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", "target")).resolve()
 COPY = TARGET / "mutants"
 PARSER = Parser(Language(tree_sitter_rust.language()))
 
-# The modules that decide, and the evidence that they read. Submodules are included.
-MODULES = [
-    *("rules", "facts", "state"),
-    *("judge/gate", "judge/decide", "judge/pod_mark", "judge/proven_off", "judge/proofs"),
-    *("suspicion", "echo", "echo_health", "heartbeat", "self_checks"),
-]
+# The pod marker's state machine becomes a crate of its own, which builds without the Kubernetes libraries.
+POD_MARKER_MANIFEST = """
+package = { name = "pod-marker", edition.workspace = true }
+lib.path = "../cluster/src/pod_marker.rs"
+dependencies.swimlet-protocol.workspace = true
+dependencies.swimlet-verdict = { workspace = true, features = ["test-hooks"] }
+"""
 
 # The conditions that only save CPU time, by file and text, and why they change no output.
 SHORTCUTS: dict[tuple[str, str], str] = {
@@ -50,7 +52,7 @@ class Mutant:
 
     @property
     def key(self) -> tuple[str, str]:
-        return str(self.path.relative_to(SOURCE)), " ".join(text(self.condition).split())
+        return str(self.path).partition("/src/")[2], " ".join(text(self.condition).split())
 
     def __str__(self) -> str:
         line = self.path.read_bytes().count(b"\n", 0, self.condition.start_byte) + 1
@@ -70,7 +72,7 @@ class Test:
             "RUST_BACKTRACE": "0",
         }
         command = [self.program, "--exact", self.name, "--nocapture"]
-        return subprocess.run(command, cwd=CRATE, env=env, capture_output=True, text=True, timeout=300, check=False)
+        return subprocess.run(command, env=env, capture_output=True, text=True, timeout=300, check=False)
 
 
 def text(node: Node | None) -> str:
@@ -84,6 +86,8 @@ def operator(node: Node) -> str | None:
 
 def conditions(node: Node) -> Iterator[tuple[Node, str]]:
     """Yields each condition, and the value that switches it off."""
+    if node.type == "mod_item" and text(node.child_by_field_name("name")) == "tests":
+        return
     if symbol := operator(node):
         for operand in node.named_children:
             # A `let` cannot become true, because it binds names.
@@ -104,15 +108,14 @@ def conditions(node: Node) -> Iterator[tuple[Node, str]]:
 
 def find_mutants() -> list[Mutant]:
     mutants: list[Mutant] = []
-    for module in MODULES:
-        for path in [SOURCE / f"{module}.rs", *sorted((SOURCE / module).rglob("*.rs"))]:
-            if path.name == "tests.rs":
-                continue
-            root = PARSER.parse(path.read_bytes()).root_node
-            if root.has_error:
-                sys.exit(f"cannot parse {path}; if it compiles, update tests/mutants/requirements.txt")
-            for condition, off in conditions(root):
-                mutants.append(Mutant(len(mutants), path, condition, off))
+    for path in sorted([*JUDGE.rglob("*.rs"), POD_MARKER.with_suffix(".rs"), *POD_MARKER.rglob("*.rs")]):
+        if path.name in ("tests.rs", "percent.rs"):
+            continue
+        root = PARSER.parse(path.read_bytes()).root_node
+        if root.has_error:
+            sys.exit(f"cannot parse {path}; if it compiles, update tests/mutants/requirements.txt")
+        for condition, off in conditions(root):
+            mutants.append(Mutant(len(mutants), path, condition, off))
     return mutants
 
 
@@ -138,19 +141,22 @@ def write_copy(mutants: list[Mutant]) -> None:
     for path in filter(Path.is_file, map(Path, files.split("\0"))):
         (COPY / path).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy2(path, COPY / path)
-    for path in SOURCE.rglob("*.rs"):
+    for path in {*JUDGE.rglob("*.rs"), *(mutant.path for mutant in mutants)}:
         (COPY / path).write_bytes(instrument(path, [mutant for mutant in mutants if mutant.path == path]))
-    shutil.copy(Path(__file__).with_name("mutant.rs"), COPY / SOURCE)
-    root, manifest = COPY / SOURCE / "lib.rs", COPY / CRATE / "Cargo.toml"
+    for name, folder in ("mutant.rs", JUDGE), ("mutant.rs", CLIENT), ("pod_marker.rs", CLIENT):
+        shutil.copy(Path(__file__).with_name(name), COPY / folder)
+    (COPY / "crates/pod-marker").mkdir()
+    (COPY / "crates/pod-marker/Cargo.toml").write_text(POD_MARKER_MANIFEST)
+    root, manifest = COPY / JUDGE / "lib.rs", COPY / JUDGE.with_name("Cargo.toml")
     root.write_text(f"#![allow(warnings)]\n{root.read_text()}mod mutant;\n")
     # With its own version, the copy shares the built dependencies and never replaces the real crate.
     manifest.write_text(manifest.read_text().replace("\nversion.workspace = true", '\nversion = "0.0.0"'))
 
 
-def build(target: str) -> str:
+def build(package: str, target: str) -> str:
     """Compiles one test target of the copy, and returns its program."""
     profile = "--config=profile.dev.package.swimlet-verdict"
-    command = ["cargo", "test", "--quiet", "--no-run", "--package=swimlet-verdict", target]
+    command = ["cargo", "test", "--quiet", "--no-run", f"--package={package}", target]
     command += [f"--target-dir={TARGET}", "--message-format=json-render-diagnostics"]
     command += [f"{profile}.opt-level=0", f"{profile}.incremental=true", f"{profile}.codegen-units=64"]
     messages = map(json.loads, subprocess.check_output(command, cwd=COPY, text=True).splitlines())
@@ -169,36 +175,42 @@ def baseline(program: str) -> list[tuple[Test, set[int]]]:
     return [(test, set(map(int, re.findall(r"mutants: reaches (\d+)", logs[test])))) for test in tests]
 
 
-def missed_by(target: str, mutants: list[Mutant]) -> list[Mutant]:
-    tests = baseline(build(target))
-    missed = []
-    for mutant in mutants:
-        if not any(test.run(mutant).returncode for test, reached in tests if mutant.number in reached):
-            missed.append(mutant)
-            print(f"  missed {mutant}", SHORTCUTS.get(mutant.key, ""), flush=True)
-    return missed
+def missed_by(package: str, target: str, mutants: list[Mutant]) -> list[Mutant]:
+    tests = baseline(build(package, target)) if mutants else []
+    return [
+        mutant
+        for mutant in mutants
+        if not any(test.run(mutant).returncode for test, reached in tests if mutant.number in reached)
+    ]
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="just mutants", description=__doc__)
     parser.add_argument("--sample", type=int, metavar="N", help="try N random mutants instead of all")
     parser.add_argument("--seed", type=int, default=0, metavar="S", help="the seed of the sample (default: 0)")
+    parser.add_argument("--only", default="", metavar="REGEX", help="try the mutants whose path or text matches")
     options = parser.parse_args()
-    chosen = mutants = find_mutants()
+    mutants = find_mutants()
     for key in SHORTCUTS:
         if sum(mutant.key == key for mutant in mutants) != 1:
             sys.exit(f"{key} does not name exactly one condition; update SHORTCUTS")
+    chosen = [mutant for mutant in mutants if re.search(options.only, str(mutant))]
+    if not chosen:
+        parser.error(f"no mutant matches {options.only}")
     if options.sample is not None:
-        if not 1 <= options.sample <= len(mutants):
-            parser.error(f"--sample must be between 1 and {len(mutants)}")
-        chosen = random.Random(options.seed).sample(mutants, options.sample)
+        if not 1 <= options.sample <= len(chosen):
+            parser.error(f"--sample must be between 1 and {len(chosen)}")
+        chosen = random.Random(options.seed).sample(chosen, options.sample)
     write_copy(mutants)
-    missed = missed_by("--lib", chosen)
-    survivors = [mutant for mutant in missed if mutant.key not in SHORTCUTS]
-    shortcuts = len(missed) - len(survivors)
-    if survivors:
-        survivors = missed_by("--test=judge", survivors)
-    caught = len(chosen) - shortcuts - len(survivors)
+    tried = [mutant for mutant in chosen if mutant.key not in SHORTCUTS]
+    survivors = [mutant for mutant in tried if mutant.path.is_relative_to(JUDGE)]
+    for target in "--lib", "--test=judge":
+        survivors = missed_by("swimlet-verdict", target, survivors)
+    survivors += missed_by("pod-marker", "--lib", [mutant for mutant in tried if mutant.path.is_relative_to(CLIENT)])
+    for mutant in survivors:
+        print(f"  missed {mutant}")
+    caught = len(tried) - len(survivors)
+    shortcuts = len(chosen) - len(tried)
     print(f"{len(chosen)} mutants: {caught} caught, {shortcuts} only save CPU time, {len(survivors)} survived")
     return 1 if survivors else 0
 
