@@ -1,5 +1,7 @@
 //! Cases that wait for timers for 15 s or more.
 
+use std::time::Duration;
+
 use k8s_openapi::api::core::v1::ServiceAccount;
 use kube::api::{Api, PostParams};
 use kube::config::AuthInfo;
@@ -12,8 +14,8 @@ use temp_dir::TempDir;
 
 use super::server::Server;
 use super::support::{
-    Setup, USER_AGENT, dead_node, pod_marker_list, reached, ready_status, request_to, short_lease,
-    start, value,
+    Setup, USER_AGENT, dead_node, pod_marker_list, reached, ready_status, request_to, set_unknown,
+    short_lease, start, value,
 };
 
 /// The token in the pod's volume has expired, and the kubelet replaces it late.
@@ -157,4 +159,16 @@ pub(crate) async fn html_responses_end_leadership_and_writes_until_the_server_re
     }
     edge.leads().await;
     edge.write(&decision(&seen)).await;
+}
+
+/// Kubernetes does not mark the pods of a Node that swimlet has marked.
+pub(crate) async fn pods_are_marked_although_each_node_read_is_slow(server: Server) {
+    let client = server.client().unwrap();
+    dead_node(&server, "a", &["web"]).await;
+    set_unknown(&client, "a", Verdict::Unreachable.reason().unwrap()).await;
+    server.delay_all(request_to(Verb::Get, "nodes"), Duration::from_millis(2_100));
+    let running = Running::start(server.config(), config("agg-0", Mode::Enforce));
+    let stats = &running.handle.stats().pods;
+    until("the pod is marked", async || value(&stats.marked) == 1).await;
+    assert_eq!(ready_status(&client, "Pod", "web").await, "False");
 }

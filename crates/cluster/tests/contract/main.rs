@@ -73,6 +73,7 @@ const CASES: &[Case] = cases! {
     // First, so that the other cases run while these wait.
     long_waits {
         a_rotated_token_file_is_reloaded,
+        pods_are_marked_although_each_node_read_is_slow,
         a_black_holed_connection_ends_leadership_and_makes_the_cache_stale,
         a_watch_from_a_future_version_causes_a_relist,
         an_alive_verdict_delays_the_marking_of_pods,

@@ -39,7 +39,7 @@ struct Pass {
     resumes_at: Moment,
     listed: usize,
     patched: usize,
-    /// When the latest read of the Node began, and how many pods were patched by then.
+    /// When the age of the latest Node read begins, and how many pods were patched by then.
     read_at: Moment,
     patched_before_read: usize,
 }
@@ -128,7 +128,7 @@ impl KubeClient {
             may_act: self.elector.may_act(moment),
             mode_of: &mode_of,
         };
-        let latency = 2 * env.net.base().api.max.duration() + api.latency();
+        let latency = round_trip(env, api);
         let calls_work = self.is_connected(env, api) && latency < CALL_TIMEOUT;
         let PodMarker { marks, passes, .. } = &mut self.pods;
         passes.retain_mut(|pass| {
@@ -166,6 +166,10 @@ impl KubeClient {
                 .at(self.clock.global(at), Event::PollPods(self.me));
         }
     }
+}
+
+fn round_trip(env: &Env, api: &ApiServer) -> Duration {
+    2 * env.net.base().api.max.duration() + api.latency()
 }
 
 impl Pass {
@@ -212,7 +216,8 @@ impl Pass {
                 }
             }
             Step::ReadNode => {
-                self.read_at = now.moment;
+                let may_be_slow = marks.allows_slow_read(now, &self.outage);
+                self.read_at = now.moment + round_trip(env, api) * u32::from(may_be_slow);
                 self.patched_before_read = self.patched;
                 let mode = (now.mode_of)(&self.outage.node.name);
                 let live = api.store().get(self.node);

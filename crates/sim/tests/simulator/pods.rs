@@ -109,3 +109,14 @@ fn pods_that_kubernetes_left_ready_are_marked_after_a_pause() {
     world.run_for(secs(20));
     assert_eq!(patched(&world), PODS);
 }
+
+#[test]
+fn pods_follow_their_node_although_each_request_takes_over_two_seconds() {
+    let mut world = just_marked();
+    let by = Span::from_millis(2_500);
+    world.inject(Fault::ApiSlow { by });
+    world.run_for(secs(15));
+    assert_eq!(patched(&world), 0, "the kubelet may yet revert the mark");
+    world.run_for(secs(30));
+    assert_eq!(patched(&world), PODS);
+}

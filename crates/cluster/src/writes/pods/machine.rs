@@ -33,6 +33,8 @@ pub const SPARED_FOR: Duration = Duration::from_secs(30);
 /// The maximum age of the live Node read on which a pod's patch relies. If the kubelet reverts the
 /// mark, patches stop within this time even if the watch lags.
 pub const NODE_READ_AGE_MAX: Duration = Duration::from_secs(2);
+/// The age from which an Unknown has outlasted a live kubelet's status loop and its slow request.
+const UNREVERTED_AFTER: Duration = Duration::from_secs(15);
 /// How long a decision permits pod writes unless the judge confirms it again. That happens at least
 /// every 2 s, so only a stalled judge lets it expire.
 const CONFIRMED_FOR: Duration = Duration::from_secs(3);
@@ -80,6 +82,7 @@ pub struct PodMarks {
 #[derive(Debug)]
 struct State {
     outage: Outage,
+    seen_at: Moment,
     /// When the node was last known to have failed; `None` while another writer's Unknown is unconfirmed.
     confirmed_at: Option<Moment>,
     spared_until: Option<Moment>,
@@ -207,6 +210,7 @@ impl PodMarks {
         let state = State {
             confirmed_at: (!matches!(cause, Cause::OtherWriter { .. })).then_some(now),
             outage: Outage { node, cause },
+            seen_at: now,
             spared_until: None,
             had_ready_pods: false,
             stage: Stage::Waiting(now),
@@ -253,6 +257,14 @@ impl PodMarks {
     pub fn may_mark(&self, now: Now, outage: &Outage) -> bool {
         let state = self.state(outage);
         state.is_some_and(|state| state.may_mark(now, self.is_on_hold[&outage.node.uid]))
+    }
+
+    /// Returns whether a live read's age counts from its response, and not from its request. A slow
+    /// API server would otherwise keep the pods of a marked Node in their Services for ever.
+    #[must_use]
+    pub fn allows_slow_read(&self, now: Now, outage: &Outage) -> bool {
+        let is_old = |state: &State| now.moment.since(state.seen_at) >= UNREVERTED_AFTER;
+        !outage.is_pods_only() && self.state(outage).is_some_and(is_old)
     }
 
     /// Like [`Self::may_mark`], but never again once the judge has found the node alive: its

@@ -198,16 +198,22 @@ impl<'a> Pass<'a> {
         failed.map_or(Ok(PassEnd::Done(marked)), Err)
     }
 
-    /// Makes the live reads that precede a patch. Returns when they began, if they allow it.
+    /// Makes the live reads that precede a patch. If they allow it, returns when their age begins.
     pub(crate) async fn still_failed(&self) -> Result<Option<Instant>, Fault> {
         let nodes: Api<NodeView> = Api::all(self.client.clone());
         let name = self.outage.node.name.as_str();
-        let began = Instant::now();
+        let mut began = Instant::now();
         let view = match fault::timed(CALL_TIMEOUT, nodes.get(name)).await {
             Ok(view) => view,
             Err(Fault::NotFound) => return Ok(None),
             Err(fault) => return Err(fault),
         };
+        if let Some(context) = self.aggregator
+            && context.ask_pod_marks(|marks, now| marks.allows_slow_read(now, self.outage))
+        {
+            // Any time beyond the timeout was a freeze of this process.
+            began += began.elapsed().min(CALL_TIMEOUT);
+        }
         Ok(self.is_confirmed_by(&view).await?.then_some(began))
     }
 

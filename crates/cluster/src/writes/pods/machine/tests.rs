@@ -301,3 +301,12 @@ fn live_reads_must_show_no_heartbeat_since_a_decision() {
         Check::ReadLease(&with_lease)
     );
 }
+
+#[test]
+fn only_an_unknown_that_no_kubelet_has_reverted_allows_a_slow_read() {
+    for (mut marks, is_allowed) in [(seeing(&marked()), true), (with_decision(), false)] {
+        let pass = only_pass(&mut marks, now(0));
+        assert!(!marks.allows_slow_read(now(14), &pass));
+        assert_eq!(marks.allows_slow_read(now(15), &pass), is_allowed);
+    }
+}
