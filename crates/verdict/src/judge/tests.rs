@@ -1,5 +1,11 @@
 //! The steps from a ruling to a decision, one at a time. The `judge` test target runs them together.
 
+mod breakers;
+mod inputs;
+mod routes;
+mod scheduling;
+mod takeover;
+
 use swimlet_protocol::MemberKey;
 
 use super::gate::Gate;
@@ -101,6 +107,14 @@ impl Scene {
 
     fn mark_pods(&mut self) {
         self.complete(Verdict::Unreachable, WriteOutcome::PodsOnly);
+    }
+
+    /// Whether an input brings the next tick forward.
+    fn ticks_early_for(&self, input: impl FnOnce(&mut Judge)) -> bool {
+        let mut judge = self.judge.clone();
+        judge.scheduler.begin_tick(at(99));
+        input(&mut judge);
+        judge.next_wake() < Some(at(101))
     }
 
     fn step_down(&mut self) {

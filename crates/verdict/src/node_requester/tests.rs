@@ -124,3 +124,19 @@ fn a_control_goes_to_a_reachable_node_once_it_can_count() {
     assert_eq!(control(80), None);
     assert_eq!(control(79), Some(MemberKey(2)));
 }
+
+#[test]
+fn a_running_pod_gives_way_to_the_node_once_no_pod_has_echoed_for_a_while() {
+    let mut scene = in_doubt();
+    scene.node.ask(87);
+    scene.node.record_doubt(at(100), Some(at(87)));
+    scene.echoes = Default::default();
+    each_prevents(
+        &scene,
+        is_asked,
+        &[
+            |scene| scene.node.record_doubt(at(100), Some(at(88))),
+            |scene| scene.echoes.confirm(crate::tests::prompt_echo(100)),
+        ],
+    );
+}

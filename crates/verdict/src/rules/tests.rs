@@ -164,6 +164,23 @@ fn silent_host_needs_the_grace_period_and_the_full_wait() {
 }
 
 #[test]
+fn silent_host_lets_a_request_through_the_node_go_first() {
+    let mut facts = weak();
+    facts.peers.began = at(50);
+    facts.kubelet.latest_try_age = secs(46);
+    assert!(is_marked(&with(&facts, |facts| facts.extent = Extent::Many)));
+    facts.kubelet.node_try_age = Some(secs(46));
+    each_prevents(
+        &facts,
+        is_marked,
+        &[
+            |facts| facts.kubelet.node_try_age = Some(secs(45)),
+            |facts| facts.extent = Extent::Many,
+        ],
+    );
+}
+
+#[test]
 fn a_host_that_answers_needs_the_grace_period_and_a_silent_kubelet() {
     each_prevents(
         &Facts::cut_off_from_api(),

@@ -1,7 +1,7 @@
 use super::*;
 use crate::echo::Echo;
 use crate::facts::tests::Scene;
-use crate::tests::{TLS, at, each_prevents, prompt_echo, secs};
+use crate::tests::{SILENCE, TLS, at, each_prevents, node, prompt_echo, secs};
 
 /// The request is from `asked`, and the latest control request from `control`.
 fn scene(asked: u64, control: Echo) -> Scene {
@@ -80,6 +80,44 @@ fn the_fallback_waits_for_the_node_only_while_that_can_carry_a_request() {
                 scene.node.node_requests.request(at(100));
                 scene.node.node_requests.fail();
             },
+        ],
+    );
+}
+
+#[test]
+fn a_silent_host_is_asked_unless_it_announced_its_shutdown() {
+    let mut scene = scene(50, prompt_echo(85));
+    scene.node.set_status(crate::ReadyStatus::False);
+    scene.node.seen.lifecycle = vec![crate::Lifecycle::GracefulNodeShutdownInProgress];
+    scene.node.track_shutdown(at(90));
+    assert!(scene.view().may_ask_through_node(&scene.node));
+    scene.node.verify(96, &[SILENCE]);
+    scene.node.turn_lease_off();
+    assert!(!scene.view().may_ask_through_node(&scene.node));
+    scene.node.seen.lifecycle.clear();
+    scene.node.track_shutdown(at(99));
+    assert!(scene.view().may_ask_through_node(&scene.node));
+}
+
+#[test]
+fn a_zones_sample_speaks_only_for_a_node_that_could_have_been_asked() {
+    let mut scene = scene(50, prompt_echo(85));
+    scene.node = node(0);
+    scene.node.miss(49);
+    scene.node.turn_lease_off();
+    for mut asked in (10..).take(crate::constants::SAMPLE_MIN).map(node) {
+        asked.miss(49);
+        asked.ask_through_node(50);
+        scene.world.nodes.insert(asked);
+    }
+    scene.echoes.take_samples(at(100), &scene.world.nodes);
+    assert!(scene.facts().kubelet.is_sample_unanswered);
+    each_prevents(
+        &scene,
+        |scene| scene.facts().kubelet.is_silent_with_witnesses,
+        &[
+            |scene| scene.node.seen.hold = true,
+            |scene| scene.node.node_requests.request(at(99)),
         ],
     );
 }

@@ -217,3 +217,17 @@ fn a_shutdown_lifts_a_breaker_only_after_the_wait_and_outside_a_partition() {
         ],
     );
 }
+
+#[test]
+fn the_grace_period_does_not_cut_short_a_request_through_the_node() {
+    let due = crash(|due| {
+        due.facts.kubelet.left_request_unanswered = false;
+        due.facts.kubelet.node_try_age = Some(secs(46));
+        due.mark.began = at(50);
+    });
+    each_prevents(
+        &due,
+        |due| due.chance() == Chance::Had,
+        &[|due| due.facts.kubelet.node_try_age = Some(secs(45))],
+    );
+}

@@ -1,0 +1,96 @@
+//! Heartbeat requests through Nodes, from the request to its echo.
+
+use super::*;
+use crate::node_echo::NodeEchoTrack;
+use crate::{NodeRoute, Routes};
+
+fn without_leases() -> Scene {
+    let mut scene = crash();
+    scene.judge.on_leases_suffice(false);
+    (0..=4).for_each(|number| scene.peer(number).turn_lease_off());
+    scene
+}
+
+fn status(scene: &Scene) -> Option<RequestStatus> {
+    scene.judge.node_request_status(scene.node().name())
+}
+
+#[test]
+fn a_request_has_a_status_only_where_the_route_is_used() {
+    each_prevents(
+        &without_leases(),
+        |scene| status(scene).is_some(),
+        &[
+            |scene| scene.judge.on_leases_suffice(true),
+            |scene| scene.node_mut().node_requests = NodeEchoTrack::default(),
+        ],
+    );
+}
+
+#[test]
+fn a_request_that_seemed_to_fail_can_still_be_echoed() {
+    let mut scene = without_leases();
+    let node = scene.node().seen.node.clone();
+    scene.node_mut().node_requests.request(at(95));
+    scene.judge.fail_node_request(&node);
+    assert_eq!(status(&scene), Some(RequestStatus::Failed { at: at(95) }));
+    for route in [NodeRoute::Requested, NodeRoute::Idle] {
+        scene
+            .judge
+            .set_routes(at(100), &node.name, Routes::new(true, route));
+        scene.judge.fail_node_request(&node);
+        assert!(!scene.node().node_requests.is_denied(at(100)));
+    }
+    assert!(scene.node().echoed_since(at(95)));
+    assert_eq!(scene.judge.echoes.through_node.slowest(), secs(5));
+}
+
+#[test]
+fn a_wait_counts_from_the_first_request_that_did_not_fail() {
+    let mut requests = NodeEchoTrack::default();
+    assert!(!requests.is_free(at(0)), "the route is off");
+    requests.request(at(10));
+    requests.request(at(40));
+    assert_eq!(requests.unechoed_since(), Some(at(10)));
+    assert!(!requests.is_denied(at(40)));
+    requests.fail();
+    assert!(requests.is_denied(at(65)) && !requests.is_denied(at(66)));
+    requests.request(at(70));
+    assert_eq!(requests.unechoed_since(), Some(at(70)));
+    requests.update(at(70), NodeRoute::Requested);
+    assert!(!requests.is_free(at(200)), "one is open");
+}
+
+#[test]
+fn a_control_request_needs_a_waiting_suspect_and_a_healthy_node() {
+    let mut scene = without_leases();
+    scene.node_mut().ask_through_node(50);
+    (2..=4).for_each(|number| scene.peer(number).seen.hold = true);
+    each_prevents(
+        &scene,
+        |scene| {
+            with(&scene.judge, Judge::request_through_nodes)
+                .request_stats()
+                .controls
+                == 1
+        },
+        &[
+            |scene| scene.judge.api.set_leases_suffice(true),
+            |scene| scene.judge.echoes.through_node.record(prompt_echo(99)),
+            |scene| scene.node_mut().seen.hold = true,
+            |scene| scene.peer(1).seen.hold = true,
+            |scene| scene.peer(1).miss(99),
+            |scene| scene.peer(1).contact = Contact::default(),
+            |scene| scene.peer(1).set_status(ReadyStatus::False),
+            |scene| scene.peer(1).node_requests.request(at(99)),
+            |scene| {
+                assert!(
+                    scene
+                        .judge
+                        .node_requester
+                        .send_control(at(99), &mut node(9))
+                )
+            },
+        ],
+    );
+}

@@ -1,0 +1,86 @@
+//! A follower's verification of the other aggregators' hosts.
+
+use super::*;
+use crate::MemberChange;
+use crate::takeover::explains_disruption;
+
+/// Another aggregator runs on the crashed node.
+fn crashed_aggregator() -> Scene {
+    let mut scene = crash();
+    let host = Some(scene.node().name().clone());
+    scene
+        .judge
+        .on_member(MemberKey(98), MemberChange::Joined, true, host, None);
+    scene
+}
+
+fn flag(scene: &mut Scene) {
+    let judge = &mut scene.judge;
+    let leads = judge.leadership.is_leader();
+    judge
+        .takeover
+        .flag_hosts(at(100), judge.config.me, leads, &mut judge.world);
+}
+
+#[test]
+fn a_follower_restarts_the_verification_of_an_aggregators_host_once() {
+    each_prevents(
+        &with(&crashed_aggregator(), Scene::step_down),
+        |scene| with(scene, flag).node_mut().open_case(at(0)).fast_since() == at(100),
+        &[
+            |scene| assert!(scene.judge.leadership.set_leader(at(99), true)),
+            |scene| assert!(scene.node_mut().open_case(at(0)).flag_aggregator()),
+        ],
+    );
+}
+
+#[test]
+fn only_a_follower_with_witnesses_and_a_quorum_reports_a_silent_host() {
+    let mut scene = with(&crashed_aggregator(), flag);
+    scene.step_down();
+    each_prevents(
+        &scene,
+        |scene| {
+            !scene
+                .judge
+                .takeover
+                .silent_hosts(&scene.judge.view())
+                .is_empty()
+        },
+        &[
+            |scene| assert!(scene.judge.leadership.set_leader(at(99), true)),
+            |scene| scene.node_mut().objections.refute_witnesses(),
+            |scene| scene.judge.census = scene.judge.world.census(at(200), 5),
+            |scene| {
+                scene.node_mut().restart_rounds(at(100));
+                scene.node_mut().verify(100, &[SILENCE]);
+            },
+        ],
+    );
+}
+
+#[test]
+fn each_list_of_silent_hosts_reaches_the_election_once() {
+    let mut scene = crash();
+    let hosts = vec![scene.node().name().clone()];
+    while scene.judge.outbox.push(Output::RequestProof(MemberKey(1))) {}
+    for is_sent in [false, true, false] {
+        scene
+            .judge
+            .takeover
+            .report(hosts.clone(), &mut scene.judge.outbox);
+        assert_eq!(
+            scene
+                .outputs()
+                .contains(&Output::SilentHosts(hosts.clone())),
+            is_sent
+        );
+    }
+}
+
+#[test]
+fn a_host_explains_an_election_once_it_was_verified_for_the_threshold() {
+    let scene = with(&crashed_aggregator(), flag);
+    assert!(!explains_disruption(at(99), scene.node()));
+    assert!(explains_disruption(at(100), scene.node()));
+}
