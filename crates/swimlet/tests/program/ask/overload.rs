@@ -1,21 +1,19 @@
 //! A leader that is kept from running, as under a CPU limit.
 
+use rustix::process::{Pid, Signal, kill_process};
+
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_throttled_leader_shows_in_status_doctor_and_its_metric() {
     let mut place = Place::new(20).await;
     place.start_aggregator().await;
-    let pid = place.aggregator.as_ref().unwrap().id().to_string();
-    let signal = |name| {
-        let status = Command::new("kill").args(["-s", name, &pid]).status();
-        assert!(status.unwrap().success());
-    };
+    let pid = Pid::from_child(place.aggregator.as_ref().unwrap());
     for command in ["status", "doctor"] {
         place.until(command, |place| {
-            signal("STOP");
+            kill_process(pid, Signal::STOP).unwrap();
             std::thread::sleep(Duration::from_secs(3));
-            signal("CONT");
+            kill_process(pid, Signal::CONT).unwrap();
             let page = words(&place.ask(&[command]));
             page.contains("leader on node-1 is overloaded")
                 && page.contains("raise their CPU request")
