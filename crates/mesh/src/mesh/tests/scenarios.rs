@@ -249,8 +249,11 @@ fn cut_off_from_observers(seed: u64, agents: usize) {
     net.kill(isolated);
     // A recruited observer probes as rarely as an assigned one: once in ten seconds.
     net.run(11 * SECOND);
+    // The blocked observers accuse it too, so it can be Down before the other recruits' turns.
+    let reporters = accusers(&net, crashed_at, isolated);
+    let is_down = net.disagreeing(isolated, MemberState::Down).is_empty();
     assert!(
-        accusers(&net, crashed_at, isolated) >= ACCUSERS_MIN,
+        reporters >= ACCUSERS_MIN || (reporters > 0 && is_down),
         "seed {seed}"
     );
 }
