@@ -1,5 +1,7 @@
 //! The policies, workloads and other settings of a scenario.
 
+use std::num::NonZeroU32;
+
 use serde::{Deserialize, Serialize};
 
 use crate::NodeId;
@@ -54,6 +56,17 @@ pub enum Feature {
     StatusLoop {
         /// The time between two comparisons of the Node's status with the kubelet's.
         period: Span,
+    },
+    /// A CPU limit for each aggregator on these nodes. Of several, the lowest applies.
+    AggregatorCpu {
+        /// The limit, where 1,000 is one core.
+        millicores: NonZeroU32,
+    },
+    /// The agents of these nodes share one pool of CPU time, as on an overcommitted hypervisor. Of
+    /// several sizes, the lowest applies.
+    SharedCpu {
+        /// The size of the pool, where 1,000 is one core.
+        millicores: NonZeroU32,
     },
     /// A fencer that proves machines off. It never cuts their power.
     Fencer {

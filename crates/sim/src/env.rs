@@ -32,6 +32,8 @@ pub(crate) struct Env {
     pub(crate) recorder: Recorder,
     pub(crate) truth: GroundTruth,
     pub(crate) settings: Settings,
+    /// When the CPU pool that agents share has finished the work so far.
+    pub(crate) shared_cpu_free_at: Moment,
 }
 
 impl Env {
@@ -45,6 +47,7 @@ impl Env {
             recorder: Recorder::new(seed),
             truth: GroundTruth::default(),
             settings: Settings::default(),
+            shared_cpu_free_at: now,
         }
     }
 
@@ -90,6 +93,12 @@ impl Env {
         if from != reader && !self.hosts.is_stalled(reader) {
             self.truth.note_answer(self.now(), from);
         }
+    }
+
+    /// The CPU limit that the settings give a member now.
+    pub(crate) fn millicores(&self, member: MemberId) -> Option<u32> {
+        let (host, role) = (self.members.host(member), self.members.role(member));
+        self.settings.millicores(host, role, self.now())
     }
 
     /// The address of a member's socket.

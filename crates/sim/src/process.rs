@@ -4,6 +4,7 @@
 //! read before the timers fire, and what arrives meanwhile is read after them.
 
 mod config;
+mod costs;
 mod cpu;
 mod fencer;
 mod inbox;
@@ -11,6 +12,7 @@ mod instance;
 mod liar;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use swimlet_mesh::{Commons, Roster};
 use swimlet_protocol::stream::{SyncMember, SyncPart};
@@ -205,6 +207,10 @@ impl Process {
         self.cpu.is_limited()
     }
 
+    pub(crate) fn cpu_time(&self) -> Duration {
+        self.cpu.used()
+    }
+
     pub(crate) fn cpu(&mut self) -> &mut Cpu {
         &mut self.cpu
     }
@@ -242,10 +248,14 @@ impl Process {
     }
 
     fn deliver(&mut self, io: &mut Io<'_>, arrival: Arrival) {
+        self.cpu.wait_for_turn(io.env, self.me);
         if self.is_idle(io.env) {
             self.read(io, arrival);
             self.schedule(io.env);
-        } else if self.inbox.push(arrival) {
+        } else if self
+            .inbox
+            .push(arrival, io.env.millicores(self.me).is_some())
+        {
             let counters = io.env.recorder.count();
             counters.inbox_max = counters.inbox_max.max(self.inbox.packets() as u64);
             self.schedule_resume(io.env);
@@ -265,6 +275,7 @@ impl Process {
 
     /// Handles [`Event::Wake`].
     pub(crate) fn wake(&mut self, io: &mut Io<'_>) {
+        self.cpu.wait_for_turn(io.env, self.me);
         if self.is_idle(io.env) {
             self.fire_timers(io);
             self.schedule(io.env);
@@ -326,18 +337,21 @@ impl Process {
         };
         io.env.recorder.count().inputs += 1;
         let is_packet = matches!(arrival, Arrival::Packet(..));
+        let reading = costs::of_arrival(&arrival);
         match arrival {
             Arrival::Packet(from, packet) => instance.receive(io, from, packet),
             Arrival::Event(event) => instance.handle(io, event),
         }
-        self.cpu.charge(io.env.now(), is_packet);
+        let work = reading + instance.take_work(io.env);
+        self.cpu.charge(io.env, self.me, work, is_packet);
     }
 
     fn fire_timers(&mut self, io: &mut Io<'_>) {
         self.inbox.timers_fired();
         if let Some(instance) = &mut self.instance {
             instance.fire_timers(io);
-            self.cpu.charge(io.env.now(), false);
+            let work = costs::WAKE + instance.take_work(io.env);
+            self.cpu.charge(io.env, self.me, work, false);
         }
     }
 }

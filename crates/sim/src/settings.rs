@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swimlet_protocol::Moment;
+use swimlet_protocol::{Moment, Role};
 use swimlet_scenario::{Feature, Pool, Setting};
 
 use crate::record::NodeId;
@@ -115,6 +115,18 @@ impl Settings {
                 Feature::StatusLoop { period } => Some(period.duration()),
                 _ => None,
             })
+    }
+
+    /// The millicores of the node's aggregator, or of the pool that its agent shares; `None` without a limit.
+    pub(crate) fn millicores(&self, node: NodeId, role: Role, at: Moment) -> Option<u32> {
+        let limits = self
+            .features(node, at)
+            .filter_map(|(_, feature)| match (feature, role) {
+                (Feature::AggregatorCpu { millicores }, Role::Aggregator)
+                | (Feature::SharedCpu { millicores }, Role::Agent) => Some(millicores.get()),
+                _ => None,
+            });
+        limits.min()
     }
 
     /// The latency of the node's fencer, if it has one.

@@ -40,7 +40,8 @@ use crate::link::Links;
 use crate::machines::Machines;
 use crate::port;
 use crate::process::{Process, Processes};
-use crate::record::{FaultId, Record};
+use crate::record::{FaultId, MemberId, Record};
+use crate::scenario::Setting;
 use crate::settings::Settings;
 use crate::topology::{Network, Topology, TopologyError};
 use crate::units::Span;
@@ -135,8 +136,17 @@ impl World {
         self.env.recorder.record_views(on);
     }
 
-    pub(crate) fn set_settings(&mut self, settings: Settings) {
-        self.env.settings = settings;
+    /// Replaces the settings. Their times count from [`World::began`].
+    pub fn set_settings(&mut self, settings: &[Setting]) {
+        self.env.settings = Settings::new(self.began, settings.to_vec());
+    }
+
+    /// Returns the modelled CPU time that a member has used, across its restarts.
+    #[must_use]
+    pub fn cpu_time(&self, member: MemberId) -> Duration {
+        self.processes
+            .get(member)
+            .map_or(Duration::ZERO, Process::cpu_time)
     }
 
     fn parts(&mut self) -> (Machines<'_>, &mut Injector) {

@@ -184,6 +184,13 @@ impl Judge {
         }
     }
 
+    /// Returns when the latest tick began, so that a simulator can charge its CPU time.
+    #[cfg(feature = "test-hooks")]
+    #[must_use]
+    pub const fn last_tick(&self) -> Moment {
+        self.scheduler.last_tick()
+    }
+
     /// Declares that nodes in observe mode get no heartbeat requests. They are then reported as early
     /// as enforce mode could mark them with requests. `default` is the mode of nodes without a policy.
     pub const fn observe_without_requests(&mut self, default: Mode) {

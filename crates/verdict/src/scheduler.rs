@@ -37,6 +37,11 @@ impl Scheduler {
         }
     }
 
+    #[cfg(feature = "test-hooks")]
+    pub(crate) const fn last_tick(&self) -> Moment {
+        self.last_tick
+    }
+
     pub(crate) const fn next_tick(&self) -> Moment {
         self.next_tick
     }

@@ -1,15 +1,15 @@
-//! The CPU time of a process that a fault has slowed or throttled. Any other needs none.
+//! The CPU time of a process that a fault or a setting limits. Any other needs none.
 
 use std::time::Duration;
 
-use swimlet_protocol::Moment;
+use swimlet_protocol::{Moment, Role};
 
+use crate::env::Env;
+use crate::record::MemberId;
 use crate::units::Ppm;
 
-/// The period of a CPU quota.
-const QUOTA_PERIOD: Duration = Duration::from_millis(100);
-/// The CPU time of one input: QUIC's work for a packet, as measured.
-const INPUT_COST: Duration = Duration::from_micros(60);
+/// The period of a CPU quota, in µs.
+const QUOTA_PERIOD: u64 = 100_000;
 
 #[derive(Default)]
 pub(crate) struct Cpu {
@@ -18,6 +18,8 @@ pub(crate) struct Cpu {
     /// The share of one CPU that the process may use.
     quota: Option<Ppm>,
     busy_until: Moment,
+    /// The CPU time of all its work, whether or not it had to wait for it.
+    used: Duration,
 }
 
 impl Cpu {
@@ -42,27 +44,47 @@ impl Cpu {
         self.busy_until = Moment::ORIGIN;
     }
 
-    /// Accounts for one input.
-    pub(super) fn charge(&mut self, now: Moment, is_packet: bool) {
-        if !self.is_limited() {
-            return;
+    pub(super) fn used(&self) -> Duration {
+        self.used
+    }
+
+    /// Lets an idle agent that shares its CPU wait behind the work of the others.
+    pub(super) fn wait_for_turn(&mut self, env: &Env, me: MemberId) {
+        let is_contended = self.busy_until < env.now() && env.shared_cpu_free_at > env.now();
+        if is_contended && env.members.role(me) == Role::Agent && env.millicores(me).is_some() {
+            self.busy_until = env.shared_cpu_free_at;
         }
-        let done = self.busy_until.max(now) + INPUT_COST + self.packet_cost * u32::from(is_packet);
-        self.busy_until = self.quota.map_or(done, |quota| within_quota(done, quota));
+    }
+
+    /// Accounts for the `work` that one input caused.
+    pub(super) fn charge(&mut self, env: &mut Env, me: MemberId, work: Duration, is_packet: bool) {
+        self.used += work;
+        let start = self.busy_until.max(env.now());
+        if self.is_limited() {
+            let millicores = self.quota.map_or(1_000, |quota| quota.get() / 1_000);
+            let work = work + self.packet_cost * u32::from(is_packet);
+            self.busy_until = within_quota(start, work, millicores);
+        }
+        let done = match (env.millicores(me), env.members.role(me)) {
+            (None, _) => return,
+            (Some(millicores), Role::Aggregator) => within_quota(start, work, millicores),
+            (Some(millicores), Role::Agent) => {
+                let begins = env.shared_cpu_free_at.max(env.now());
+                env.shared_cpu_free_at = begins + work * 1_000 / millicores;
+                env.shared_cpu_free_at
+            }
+        };
+        self.busy_until = self.busy_until.max(done);
     }
 }
 
-/// The first moment from `at` on at which a throttled process runs. It runs at the start of each
+/// When a throttled process can go on after `work`. It has one thread, and runs at the start of each
 /// period, as if the other processes of its cgroup used up the quota at once.
-fn within_quota(at: Moment, quota: Ppm) -> Moment {
-    let period = QUOTA_PERIOD.as_micros() as u64;
-    let run = period * u64::from(quota.get()) / 1_000_000;
-    let begin = at.as_micros() / period * period;
-    if at.as_micros() - begin < run {
-        at
-    } else {
-        Moment::from_micros(begin + period)
-    }
+fn within_quota(start: Moment, work: Duration, millicores: u32) -> Moment {
+    let run = QUOTA_PERIOD * u64::from(millicores.clamp(1, 1_000)) / 1_000;
+    let period = start.as_micros() / QUOTA_PERIOD;
+    let used = (start.as_micros() % QUOTA_PERIOD).min(run) + work.as_micros() as u64;
+    Moment::from_micros((period + used / run) * QUOTA_PERIOD + used % run)
 }
 
 #[cfg(test)]
@@ -71,10 +93,12 @@ mod tests {
 
     /// Scenario 3 starves agents with this quota.
     #[test]
-    fn a_quota_is_used_up_at_the_start_of_each_period() {
-        let quota = Ppm::percent(5);
-        let at = Moment::from_micros;
-        assert_eq!(within_quota(at(1_004_999), quota), at(1_004_999));
-        assert_eq!(within_quota(at(1_005_000), quota), at(1_100_000));
+    fn work_beyond_a_quota_moves_to_the_next_periods() {
+        let done = |start, work| {
+            within_quota(Moment::from_micros(start), Duration::from_micros(work), 50).as_micros()
+        };
+        assert_eq!(done(1_004_000, 999), 1_004_999);
+        assert_eq!(done(1_004_000, 1_000), 1_100_000);
+        assert_eq!(done(1_050_000, 12_000), 1_302_000);
     }
 }

@@ -9,6 +9,8 @@ use crate::record::MemberId;
 /// The packets that a socket buffers: the kernel's default of 212,992 bytes, at 832 bytes for a
 /// small datagram (`SKB_TRUESIZE`).
 const PACKETS_MAX: usize = 256;
+/// The transport's event queue, into which a process that is short of CPU still empties its socket.
+const QUEUED_MAX: usize = 7_168;
 
 /// An input of a process.
 pub(super) enum Arrival {
@@ -33,10 +35,15 @@ impl Inbox {
         self.packets
     }
 
-    /// Returns `false` if the arrival is a packet and the socket buffer is full.
-    pub(super) fn push(&mut self, arrival: Arrival) -> bool {
+    /// Returns `false` if the arrival is a packet and its buffer is full.
+    pub(super) fn push(&mut self, arrival: Arrival, reads_socket: bool) -> bool {
         if matches!(arrival, Arrival::Packet(..)) {
-            if self.packets >= PACKETS_MAX {
+            let capacity = if reads_socket {
+                QUEUED_MAX
+            } else {
+                PACKETS_MAX
+            };
+            if self.packets >= capacity {
                 return false;
             }
             self.packets += 1;

@@ -13,7 +13,7 @@ use swimlet_roles::{Aggregator, Member, ProofCheck, SelfChecks, aggregator, chec
 use swimlet_verdict::Judge;
 
 use super::fencer::Fencer;
-use super::{config, liar};
+use super::{config, costs, liar};
 use crate::api::ApiServer;
 use crate::client::{KubeClient, Work};
 use crate::env::Env;
@@ -54,6 +54,10 @@ pub(crate) struct Instance {
     /// The indexes of the settings that the judge has.
     settings_applied: Vec<usize>,
     fencer: Fencer,
+    /// The CPU time of the outputs that have not been charged yet.
+    work: Duration,
+    /// The judge's latest tick that has been charged.
+    charged_tick: Moment,
 }
 
 // Start, stop and state.
@@ -101,6 +105,8 @@ impl Instance {
             lies: false,
             settings_applied: Vec::new(),
             fencer: Fencer::default(),
+            work: Duration::ZERO,
+            charged_tick: now,
         }
     }
 
@@ -126,6 +132,21 @@ impl Instance {
         self.feed(io, Input::Mesh(MeshInput::Leave));
         let endpoint = io.links.endpoint(self.me);
         endpoint.close_all(io.env, CLOSE_AFTER_LEAVE);
+    }
+
+    /// Returns the CPU time of the outputs and of the judge's tick since the last call.
+    pub(super) fn take_work(&mut self, env: &Env) -> Duration {
+        if let Some((aggregator, _)) = self.aggregator.as_deref_mut()
+            && aggregator.judge().last_tick() != self.charged_tick
+        {
+            self.charged_tick = aggregator.judge().last_tick();
+            let tick = costs::of_tick(&aggregator.judge().stats());
+            self.work += tick;
+            if env.millicores(self.me).is_some() {
+                aggregator.worked(tick);
+            }
+        }
+        std::mem::take(&mut self.work)
     }
 
     pub(super) fn set_lies(&mut self, lies: bool) {
@@ -352,6 +373,7 @@ impl Instance {
     }
 
     fn member_output(&mut self, io: &mut Io<'_>, output: Output) {
+        self.work += costs::of_output(&output);
         let endpoint = io.links.endpoint(self.me);
         match output {
             Output::Send { to, frame } => self.send(io, to, frame),

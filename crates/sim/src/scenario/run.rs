@@ -13,7 +13,7 @@ use super::outcome::{Failure, Outcome};
 use super::{Expect, Of, Scenario, ScenarioFile, verify};
 use crate::invariants::{INNOCENT_FOR, Invariants, is_host_healthy};
 use crate::record::{FaultId, MemberId, NodeId, Reach, Record, What};
-use crate::settings::Settings;
+
 use crate::topology::TopologyError;
 use crate::truth::held_throughout;
 use crate::units::Span;
@@ -100,7 +100,7 @@ impl<'a> Run<'a> {
     fn new(file: &'a ScenarioFile, seed: u64) -> Result<Self, TopologyError> {
         let scenario = &file.scenario;
         let mut world = World::new(&scenario.topology, &scenario.network, seed)?;
-        world.set_settings(Settings::new(world.began(), file.settings.clone()));
+        world.set_settings(&file.settings);
         let invariants = Invariants::with_settings(world.began(), &file.settings);
         let mut faults = BTreeMap::new();
         for (index, event) in scenario.faults.iter().enumerate() {
