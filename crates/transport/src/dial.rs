@@ -20,7 +20,8 @@ use crate::shared::Shared;
 use crate::sync;
 use crate::tls::{self, Expect, VerifyOutcome};
 
-/// The delay before retrying a peer that refused the connection as busy.
+/// The delay before retrying a peer that refused the connection as busy. It doubles with each
+/// refusal, or thousands of retries would keep that peer busy.
 const BUSY_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The initial and maximum interval between polls for handshake confirmation.
 const CONFIRM_POLL_INTERVALS: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(64)];
@@ -155,12 +156,14 @@ async fn attempt(
 ) -> Result<(Identity, Connection), DialError> {
     let mut busy = false;
     let attempts = async {
+        let mut delay = BUSY_RETRY_DELAY;
         loop {
             match handshake(shared, expect, address).await {
                 Err(DialError::Busy) => {
                     busy = true;
                     shared.counters.dials_put_off.inc();
-                    tokio::time::sleep(BUSY_RETRY_DELAY).await;
+                    tokio::time::sleep(delay).await;
+                    delay *= 2;
                 }
                 outcome => return outcome,
             }
