@@ -162,6 +162,9 @@ impl Driver {
         let (mut stop, mut stopped) = (pin!(stop.cancelled()), pin!(transport.stopped()));
         loop {
             self.drain_outputs();
+            if self.transport.take_dropped_sign_of_life() {
+                self.outbox.request_resync();
+            }
             self.outbox.resync(|| self.member.census());
             self.refresh_gauges();
             let wake = self.member.next_wake();

@@ -1,5 +1,7 @@
 //! The bounded queue of a member's events, and the resync after an overflow.
 
+use swimlet_mesh::Event as MeshEvent;
+use swimlet_protocol::MemberState;
 use swimlet_roles::member::Event;
 use swimlet_telemetry::catalogue;
 use tokio::sync::mpsc;
@@ -8,7 +10,7 @@ use tokio::sync::mpsc;
 /// each node in 10 s.
 const EVENTS_MAX: usize = 4_096;
 /// Capacity that accusations and proofs cannot use. In a mass failure, accusations come by the
-/// thousand and are repeated every second. A response that clears a node may come only once.
+/// thousand and are repeated. A response that clears a node may come only once.
 const RESERVED: usize = EVENTS_MAX / 4;
 
 /// The sending end of the queue.
@@ -37,12 +39,28 @@ impl Outbox {
         // Agents repeat their proofs. A proof must neither displace a response nor cause a resync,
         // which resets the judge's evidence.
         let is_proof = matches!(event, Event::Proof { .. } | Event::ProofsRelayed(_));
-        let repeated = event.is_repeated() || is_proof;
+        // The judge ignores the mesh's own suspicions.
+        let is_suspicion = matches!(
+            event,
+            Event::Mesh(
+                MeshEvent::Missed { .. }
+                    | MeshEvent::StateChanged {
+                        to: MemberState::Suspect,
+                        ..
+                    }
+            )
+        );
+        let repeated = event.is_repeated() || is_proof || is_suspicion;
         let has_capacity = !repeated || self.events.capacity() > RESERVED;
         if !has_capacity || self.events.try_send(event).is_err() {
             self.needs_resync |= !repeated;
             metrics::counter!(catalogue::QUEUE_DROPS, "queue" => "member_events").increment(1);
         }
+    }
+
+    /// Records that an input was lost before it could become an event.
+    pub(super) const fn request_resync(&mut self) {
+        self.needs_resync = true;
     }
 
     /// After a drop, queues a snapshot of all members once the queue is less than half full.
@@ -55,7 +73,7 @@ impl Outbox {
 
 #[cfg(test)]
 mod tests {
-    use swimlet_mesh::Event as MeshEvent;
+
     use swimlet_protocol::frame::{Claim, Finding, Proof};
     use swimlet_protocol::{Generation, MemberKey};
 

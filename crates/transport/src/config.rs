@@ -72,7 +72,7 @@ pub struct Config {
     /// probe every 1 s or 10 s.
     pub idle_timeout: Duration,
     /// The capacity of the event queue; default 8,192. The last eighth is reserved for link events.
-    /// Frames that do not fit in the rest are dropped and counted.
+    /// Frames that do not fit in the rest are dropped and counted: gossip first, and signs of life last.
     pub events_max: usize,
     /// The queue for certificate requests from enrolling nodes; default `None`, which rejects them.
     /// Only an aggregator that can sign certificates sets it.

@@ -38,6 +38,7 @@ mod link;
 #[cfg(feature = "test-hooks")]
 mod outage;
 mod pool;
+mod priority;
 mod revocation;
 mod revocation_sync;
 pub mod runtime;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
@@ -19,6 +19,7 @@ use crate::credentials::Store;
 use crate::endpoint::BoundEndpoint;
 use crate::event::Event;
 use crate::pool::{Pool, PooledConnection};
+use crate::priority::Priority;
 use crate::stats::Counters;
 
 /// Shared by the handle and its tasks.
@@ -54,6 +55,8 @@ pub(crate) struct Shared {
     pub(crate) next_token: AtomicU64,
     /// Whether an aggregator rejected our certificate because its Node was deleted.
     pub(crate) certificate_revoked: AtomicBool,
+    /// Whether the full event queue has dropped a sign of life since the owner last asked.
+    pub(crate) dropped_sign_of_life: AtomicBool,
     pub(crate) cancel: CancellationToken,
     pub(crate) tasks: TaskTracker,
 }
@@ -66,8 +69,16 @@ impl Shared {
     /// Queues a frame or a rejection, which may be dropped if the owner is slow. These events never
     /// use the last eighth of the queue. Returns whether the event was queued.
     pub(crate) fn emit_lossy(&self, event: Event) -> bool {
-        let reserved = self.config.events_max / 8;
-        self.events.capacity() > reserved && self.events.try_send(event).is_ok()
+        let priority = match &event {
+            Event::Frame { frame, .. } => Priority::of(frame),
+            _ => Priority::Gossip,
+        };
+        let has_room = self.events.capacity() > priority.reserved(self.config.events_max);
+        let is_queued = has_room && self.events.try_send(event).is_ok();
+        if !is_queued && priority == Priority::SignOfLife {
+            self.dropped_sign_of_life.store(true, Ordering::Relaxed);
+        }
+        is_queued
     }
 
     /// Logs a rejected peer, and reports it if the queue has room.

@@ -281,6 +281,15 @@ impl Transport {
             .swap(false, Ordering::Relaxed)
     }
 
+    /// Returns whether the full event queue has dropped a possible sign of life since the last call.
+    /// Evidence of silence from before that is void.
+    #[must_use]
+    pub fn take_dropped_sign_of_life(&self) -> bool {
+        self.shared
+            .dropped_sign_of_life
+            .swap(false, Ordering::Relaxed)
+    }
+
     /// Checks the credential files now instead of within [`Config::reload_interval`], and returns
     /// whether new ones were loaded.
     ///
@@ -385,6 +394,7 @@ fn shared(config: Config, store: Store, events: mpsc::Sender<Event>) -> Result<S
         replies: Mutex::new(BTreeMap::new()),
         next_token: AtomicU64::new(1),
         certificate_revoked: AtomicBool::new(false),
+        dropped_sign_of_life: AtomicBool::new(false),
         opaque: None,
         cancel: CancellationToken::new(),
         tasks: TaskTracker::new(),

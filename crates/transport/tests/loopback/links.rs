@@ -8,7 +8,7 @@ use swimlet_fixtures::transport::{
     Member, agent, authority, config, credentials, frame, identity, linked, request, until,
 };
 use swimlet_protocol::stream::{SyncMember, SyncPart};
-use swimlet_protocol::{Bounded, Incarnation, MemberState, Role};
+use swimlet_protocol::{Bounded, Frame, Incarnation, MemberState, Role};
 use swimlet_transport::{
     Config, DialError, Event, JoinError, LinkLoss, RefusedReason, SendError, StartError, Transport,
 };
@@ -513,11 +513,19 @@ async fn a_full_event_queue_drops_frames_but_not_link_events() {
     let mut a = Member::start(&authority, &agent("a")).await;
     a.dial(&slow);
     a.link_up(&agent("slow")).await;
-    until("frames are dropped", || {
-        let _ = a.transport.send(slow.key(), &frame(1));
+    until("gossip is dropped", || {
+        let _ = a.transport.send(slow.key(), &Frame::Gossip(Bounded::new()));
         slow.transport.stats().frames_dropped_queue_full > 10
     })
     .await;
+    assert!(!slow.transport.take_dropped_sign_of_life());
+    let gossip = slow.transport.stats().frames_received;
+    until("a sign of life is dropped", || {
+        let _ = a.transport.send(slow.key(), &frame(1));
+        slow.transport.take_dropped_sign_of_life()
+    })
+    .await;
+    assert_eq!((gossip, slow.transport.stats().frames_received), (7, 13));
     a.transport.close(slow.key());
     let mut links = Vec::new();
     while links.len() < 2 {
