@@ -132,7 +132,7 @@ impl JudgeTask {
             }
             self.copy_waiting_pods();
             self.drain_outputs();
-            self.confirm_unreachable();
+            self.sync_with_client();
             self.refresh_gauges();
             self.aggregator
                 .worked(clock::busy().saturating_sub(busy_before));
@@ -180,10 +180,12 @@ impl JudgeTask {
         }
     }
 
-    fn confirm_unreachable(&mut self) {
+    fn sync_with_client(&mut self) {
         let now = self.clock.now();
         if now >= self.next_confirmation {
             self.next_confirmation = now + CONFIRM_EVERY;
+            self.aggregator
+                .set_lease_holder(&self.edge.holder().unwrap_or_default());
             let judge = self.aggregator.judge();
             self.edge
                 .confirm_unreachable(|node| unreachable::is_confirmed(judge, node));
@@ -226,6 +228,8 @@ impl JudgeTask {
             Input::Edge(input) => input.rerouted_node().cloned(),
             _ => None,
         };
+        self.aggregator
+            .set_request_backlog(self.edge.has_request_backlog());
         self.aggregator.handle(self.clock.now(), input);
         if let Some(name) = rerouted {
             self.copy_routes(&name);
@@ -315,6 +319,9 @@ impl JudgeTask {
     /// Logs and counts an input, and passes it to the subscriber.
     fn record(&mut self, input: &Input) {
         match input {
+            Input::Member(Event::Members(_)) => {
+                warn!("the aggregator fell behind and dropped messages; collecting evidence again");
+            }
             Input::Member(Event::Mesh(event)) => {
                 self.notify(|| Activity::Mesh(event.clone()));
             }

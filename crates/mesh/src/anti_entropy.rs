@@ -171,13 +171,21 @@ impl AntiEntropy {
         table: &Table,
         rt: &mut Runtime,
     ) -> Vec<SyncMember> {
-        let members = if request.digest == local.digest(table) {
-            Vec::new()
-        } else {
+        if request.digest == local.digest(table) {
+            return Vec::new();
+        }
+        // The limit applies before the work, so it counts the members that the ranges should have.
+        let ours = local.range_digests(table);
+        let equal = ours
+            .iter()
+            .zip(request.ranges.iter())
+            .filter(|(ours, theirs)| ours == theirs);
+        let expected = table.len() * (ours.len() - equal.count()) / ours.len();
+        if self
+            .rate_limit
+            .take(now, expected * rt.timers.slowdown().pow(2) as usize)
+        {
             differing_members(now, peer, &request.ranges, local, table)
-        };
-        if self.rate_limit.take(now, members.len()) {
-            members
         } else {
             // The peer will see that the digests still differ, and retry.
             rt.stats.syncs_deferred += 1;

@@ -78,7 +78,7 @@ pub const HOME_SHUNNED: Duration = Duration::from_secs(30);
 pub const ASK_ALL_FROM: u32 = 2;
 /// The number of consecutive misses up to which an observer requests an indirect probe from every
 /// linked co-observer after each miss. That covers the four seconds in which a judge decides, since
-/// each request causes one more probe.
+/// each request causes one more probe. It applies only while no other subject is missing.
 ///
 /// After that, the observer only needs to know that others still fail too. It queries at most
 /// [`ASK_LINKS_MIN`] co-observers whose "not reached" is about to expire, and they reply with the
@@ -87,6 +87,9 @@ pub const ASK_ALL_MISSES: u32 = 8;
 /// The number of links to co-observers that an observer establishes after a miss, if it has fewer.
 /// With the observer itself, that is one more than [`ACCUSERS_MIN`].
 pub const ASK_LINKS_MIN: usize = 3;
+/// The longest interval between the indirect probes and failure reports for one of several missing
+/// subjects. With one [`MISSING_INTERVAL`] more, a report is renewed within [`CLAIM_AGE_MAX`].
+pub(crate) const ESCALATION_INTERVAL_MAX: Duration = Duration::from_secs(8);
 /// The time added to the probe timeout for an indirect probe. The request must reach the
 /// co-observer, which may have to redial the subject.
 pub const ASK_GRACE: Duration = Duration::from_millis(300);
@@ -99,6 +102,8 @@ pub const REPORT_FRESH: Duration = Duration::from_millis(2_500);
 /// The delay before a subject that never answered is reported as failed. It never precedes the
 /// judge, because a network policy may block the path.
 pub const NEVER_REACHED_AFTER: Duration = Duration::from_secs(30);
+/// The number of dials to such a subject that must have failed by then. The backoff allows six.
+pub(crate) const DIALS_TRIED_MIN: u32 = 3;
 /// The time allowed, including a dial, for co-observers to vouch for a subject that never answered
 /// this member.
 pub const VOUCH_GRACE: Duration = Duration::from_secs(4);
@@ -123,6 +128,11 @@ pub const LATE_ACKS_MAX: usize = 8;
 
 /// The wake-up delay that indicates a paused process: twice the probe timeout.
 pub const SUSPENDED_AFTER: Duration = Duration::from_secs(1);
+/// A late wake-up is remembered for this many times its delay.
+pub(crate) const LATENESS_FADES: u32 = 8;
+/// Probe timeouts grow by this many times that delay. The probe and its ack each wait for the CPU at
+/// both ends, if peers are as busy as this member.
+pub(crate) const LATENESS_PATIENCE: u32 = 4;
 /// How long a member with unanswered probes may receive no packets before it assumes that its own
 /// receive path is broken. It is three times the expected interval between packets from neighbours.
 pub const DEAF_AFTER: Duration = Duration::from_secs(3);
@@ -239,6 +249,8 @@ pub const CLAIM_BATCH: Duration = Duration::from_millis(10);
 /// The batching delay for self-reports that an aggregator relays, which arrive by the hundreds per
 /// second. They also go along with failure reports that leave sooner.
 pub const REPORT_BATCH: Duration = Duration::from_millis(50);
+/// The minimum interval between batches of failure reports. The first report of a crash does not wait.
+pub(crate) const ACCUSATIONS_INTERVAL: Duration = Duration::from_millis(250);
 /// The batching delay for repeated failure reports.
 pub const CLAIM_AGAIN_BATCH: Duration = Duration::from_millis(500);
 /// The interval at which queued reports are retried while no aggregator is linked.
@@ -251,9 +263,11 @@ pub const RELAY_MAX: usize = 4_096;
 pub const GOSSIP_INTERVAL: Duration = Duration::from_millis(200);
 /// The number of consecutive gossip ticks at that interval after an update; it has spread after 9.
 pub const GOSSIP_TICKS: u32 = 20;
-/// Gossip ticks per second for joins while they arrive continuously, as when a large mesh starts or
-/// is rolled; the frames are fuller. Other updates keep the normal rate, which [`SUSPICION_PROBES`]
-/// relies on.
+/// The interval between gossip ticks while an aggregator's broadcasts arrive. Updates then travel on
+/// probes and acks, and a tick serves the links that carry none.
+pub(crate) const GOSSIP_BACKUP_INTERVAL: Duration = Duration::from_secs(10);
+/// Gossip ticks per second while updates arrive continuously; the frames are fuller. At the full rate,
+/// gossip is twelve times a member's idle traffic.
 pub const GOSSIP_JOINS_RATE: u64 = 1;
 /// The number of neighbours that receive gossip per tick (memberlist's LAN value).
 pub const GOSSIP_FANOUT: usize = 3;
@@ -279,6 +293,19 @@ pub const PIGGYBACK_BYTES: usize = 1_000;
 /// The batching interval for an aggregator's broadcasts to all its links. A single update goes out
 /// at once; many are packed into as few datagrams per link as they fit.
 pub const WORDS_INTERVAL: Duration = Duration::from_millis(500);
+/// The maximum number of state changes in one broadcast batch: the four frames that joins leave free
+/// in a link's buffer.
+pub(crate) const CHANGES_AT_ONCE: usize = 128;
+/// The number of frames that a broadcast sends before other work gets a turn: 8 ms of CPU time.
+pub(crate) const SLICE_FRAMES: usize = 128;
+/// The pause between those slices. It allows for the 10,000 frames a second of 5,000 joins in a minute.
+pub(crate) const SLICE_INTERVAL: Duration = Duration::from_millis(12);
+/// For each such delay of its timers, a member slows down its dials, gossip, broadcasts and sync
+/// responses by one more step. A CPU limit delays timers by up to 100 ms, and a backlog by more.
+pub(crate) const SLOWDOWN_STEP: Duration = Duration::from_millis(25);
+/// The longest interval between the broadcasts of a late aggregator. A longer one would start syncs,
+/// after [`DIFFER_AFTER`].
+pub(crate) const BROADCAST_INTERVAL_MAX: Duration = Duration::from_secs(3);
 /// The maximum number of joins in one broadcast batch: three frames, where a link has room for
 /// seven. The rest wait for the next batch, so 5,000 members can start within a minute.
 pub const JOINS_AT_ONCE: usize = 50;

@@ -13,7 +13,8 @@ use swimlet_protocol::{Frame, MemberKey, Moment};
 pub(crate) use self::broadcast::{Broadcasts, send_to};
 use self::queue::GossipQueue;
 use crate::constants::{
-    GOSSIP_BURST, GOSSIP_FANOUT, GOSSIP_INTERVAL, GOSSIP_JOINS_RATE, GOSSIP_TICKS, NEWS_BYTES,
+    GOSSIP_BACKUP_INTERVAL, GOSSIP_BURST, GOSSIP_FANOUT, GOSSIP_INTERVAL, GOSSIP_JOINS_RATE,
+    GOSSIP_TICKS, NEWS_BYTES,
 };
 use crate::links::Links;
 use crate::local::Local;
@@ -27,7 +28,7 @@ pub(crate) struct Gossip {
     queue: GossipQueue,
     /// The neighbor whose turn was last. Turns go in key order.
     last_peer: MemberKey,
-    /// Limits the ticks while all updates are joins.
+    /// Limits the ticks while updates keep arriving.
     rate_limit: PerSecond,
     /// Until when ticks run at the full rate.
     urgent_until: Moment,
@@ -83,20 +84,13 @@ impl Gossip {
         self.queue.initial_position()
     }
 
-    /// Queues an update, to be sent at the full rate.
-    pub(crate) fn push(
-        &mut self,
-        now: Moment,
-        about: MemberKey,
-        update: Update,
-        timers: &mut Timers,
-    ) {
+    /// Lets the next ticks run as fast as the rate limit allows.
+    pub(crate) fn hurry(&mut self, now: Moment) {
         self.urgent_until = now + GOSSIP_INTERVAL * GOSSIP_TICKS;
-        self.push_paced(now, about, update, timers);
     }
 
-    /// Queues an update that may wait for the rate limit.
-    pub(crate) fn push_paced(
+    /// Queues an update.
+    pub(crate) fn push(
         &mut self,
         now: Moment,
         about: MemberKey,
@@ -157,11 +151,14 @@ impl Gossip {
 
     fn schedule(&self, now: Moment, timers: &mut Timers) {
         let next = if now < self.urgent_until {
-            now
-        } else {
             self.rate_limit.available_at(1)
+        } else {
+            now + GOSSIP_BACKUP_INTERVAL
         };
-        timers.set_at_latest(Timer::Gossip, next.max(now + GOSSIP_INTERVAL));
+        timers.set_at_latest(
+            Timer::Gossip,
+            next.max(now + GOSSIP_INTERVAL * timers.slowdown()),
+        );
     }
 
     /// Returns the next [`GOSSIP_FANOUT`] neighbors, round robin.

@@ -75,6 +75,8 @@ pub(crate) struct Links {
     backoffs: BTreeMap<MemberKey, Backoff>,
     last_number: u32,
     dials: PerSecond,
+    /// How many more permits a dial takes, because this member runs late.
+    surcharge: usize,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -90,6 +92,7 @@ impl Links {
             dialing: BTreeMap::new(),
             backoffs: BTreeMap::new(),
             last_number: 0,
+            surcharge: 0,
             dials: PerSecond::new(now, DIALS_PER_SECOND, DIAL_BURST.into()),
         }
     }
@@ -146,6 +149,17 @@ impl Links {
     pub(crate) fn is_path_proven(&self, peer: MemberKey, table: &Table) -> bool {
         table.member(peer).is_some_and(|member| {
             member.last_contact.is_some() || self.number(peer) == Some(member.confirmed_by)
+        })
+    }
+
+    /// Returns whether the peer has shown a digest over its link. One that an aggregator only dialled
+    /// as a verifier has not, and gets its updates from its own home.
+    pub(crate) fn gets_broadcasts(&self, peer: MemberKey) -> bool {
+        let link = self.up.get(&peer);
+        link.is_some_and(|link| {
+            link.digest_differs_since
+                .or(link.digest_matched_at)
+                .is_some()
         })
     }
 
@@ -281,7 +295,13 @@ impl Links {
     /// A dial costs more at worse `health`. A member that is short of CPU misses probes, each miss
     /// causes dials to other observers, and their handshakes would cause more misses.
     pub(crate) fn take_dial(&mut self, now: Moment, health: Health) -> bool {
-        self.dials.take(now, 1 + usize::from(health.score()))
+        let cost = 1 + usize::from(health.score()).max(self.surcharge);
+        self.dials.take(now, cost)
+    }
+
+    /// Makes dials rarer while timers fire late. Handshakes that wait for the CPU together time out together.
+    pub(crate) fn set_slowdown(&mut self, slowdown: u32) {
+        self.surcharge = slowdown.min(DIAL_BURST).saturating_sub(2) as usize;
     }
 
     /// Returns when the peer's backoff ends.

@@ -275,6 +275,13 @@ impl Mesh {
         self.prober.health().score()
     }
 
+    /// Returns the factor by which work that can wait should slow down, because this member's timers fire
+    /// late. It is 1 while they are on time, and grows by one for every 25 ms, up to 41.
+    #[must_use]
+    pub fn slowdown(&self) -> u32 {
+        self.rt.timers.slowdown()
+    }
+
     /// Returns whether the member needs its seeds: it has not joined yet, or knows no live
     /// aggregator.
     #[must_use]
@@ -302,7 +309,8 @@ impl Mesh {
         if let Some(pause) = self.rt.timers.pause(now) {
             self.resume(now, pause);
         }
-        self.rt.timers.on_running(now);
+        self.rt.timers.on_wake(now);
+        self.links.set_slowdown(self.slowdown());
         // Handlers set their timers later than `now`, so this ends.
         while let Some(timer) = self.rt.timers.pop(now) {
             match timer {
@@ -326,7 +334,7 @@ impl Mesh {
                     .gossip
                     .tick(now, &self.local, &mut self.links, &mut self.rt),
                 Timer::Broadcast => self.broadcasts.send(now, &self.links, &mut self.rt),
-                Timer::BroadcastJoins => self.broadcasts.send_joins(now, &self.links, &mut self.rt),
+
                 Timer::Join => self.join(now),
                 Timer::Reseed => self.reseed(now),
                 Timer::Random => self.random_probe(now),

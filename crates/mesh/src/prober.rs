@@ -18,7 +18,7 @@ pub(crate) use self::indirect::IndirectResult;
 pub(crate) use self::target::Requester;
 use self::target::{OpenProbe, Target};
 use crate::constants::{
-    DEAF_AFTER, HOME_MISSES_MAX, MISSING_INTERVAL, NEVER_REACHED_AFTER, REPAIR_DELAY,
+    DEAF_AFTER, HOME_MISSES_MAX, MISSING_INTERVAL, NEVER_REACHED_AFTER, PROBE_TIMEOUT, REPAIR_DELAY,
 };
 use crate::health::Health;
 use crate::links::Links;
@@ -40,6 +40,8 @@ pub(crate) struct Prober {
     health: Health,
     /// When the last packet arrived from any peer.
     received_at: Moment,
+    /// Until when missed probes may stem from an outage in which no packet arrived at all.
+    recovering_until: Moment,
     switches: Switches,
 }
 
@@ -92,6 +94,7 @@ impl Prober {
             deferred_requests: BTreeMap::new(),
             health: Health::default(),
             received_at: now,
+            recovering_until: now,
             switches: Switches::default(),
         }
     }
@@ -111,7 +114,10 @@ impl Prober {
         }
     }
 
-    pub(crate) const fn on_packet(&mut self, now: Moment) {
+    pub(crate) fn on_packet(&mut self, now: Moment) {
+        if now.since(self.received_at) > DEAF_AFTER * 2 {
+            self.recovering_until = now + MISSING_INTERVAL + self.health.scale(PROBE_TIMEOUT);
+        }
         self.received_at = now;
     }
 

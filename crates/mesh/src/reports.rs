@@ -11,7 +11,8 @@ use swimlet_protocol::{MemberKey, MemberState, Moment};
 use self::outbox::{Order, Outbox, Received};
 use crate::api::Event;
 use crate::constants::{
-    CLAIM_AGE_MAX, CLAIM_BATCH, CLAIM_ORDER_SLACK, CLAIM_RETRY, RELAY_MAX, REPORT_BATCH,
+    ACCUSATIONS_INTERVAL, CLAIM_AGE_MAX, CLAIM_BATCH, CLAIM_ORDER_SLACK, CLAIM_RETRY, RELAY_MAX,
+    REPORT_BATCH,
 };
 use crate::links::Links;
 use crate::local::Local;
@@ -29,6 +30,8 @@ pub(crate) struct Reports {
     received: BTreeMap<(MemberKey, MemberKey), Received>,
     /// When each member last raised its incarnation, kept for the lifetime of a claim.
     refuted: BTreeMap<MemberKey, Moment>,
+    /// The earliest time for the next batch of accusations.
+    next_accusations: Moment,
 }
 
 /// What an incoming claim means for the suspicion of its subject.
@@ -58,8 +61,17 @@ impl Reports {
         delay: Duration,
         timers: &mut Timers,
     ) {
+        self.schedule(&claim, now + delay, timers);
         self.outbox.claim(now, claim);
-        timers.set_at_latest(Timer::Reports, now + delay);
+    }
+
+    /// A retraction is a sign of life, so only an accusation waits for [`ACCUSATIONS_INTERVAL`].
+    fn schedule(&self, claim: &Claim, at: Moment, timers: &mut Timers) {
+        let at = match claim.finding {
+            Finding::Answered => at,
+            Finding::Missed { .. } => at.max(self.next_accusations),
+        };
+        timers.set_at_latest(Timer::Reports, at);
     }
 
     /// Queues this member's self-report. The caller then [sends](Self::send) it.
@@ -69,8 +81,8 @@ impl Reports {
 
     /// Queues an agent's claim for the other aggregators.
     pub(crate) fn relay_claim(&mut self, now: Moment, claim: Claim, timers: &mut Timers) {
+        self.schedule(&claim, now + CLAIM_BATCH, timers);
         self.outbox.relay(now, claim);
-        timers.set_at_latest(Timer::Reports, now + CLAIM_BATCH);
     }
 
     /// Queues an agent's self-report for the other aggregators.
@@ -117,6 +129,9 @@ impl Reports {
             return;
         };
         let (claims, count) = self.outbox.take_claims(now);
+        if count > 0 {
+            self.next_accusations = now + ACCUSATIONS_INTERVAL;
+        }
         let reports = self.outbox.take_reports(now);
         rt.stats.claims_sent += (count * targets.len()) as u64;
         let report_targets = if local.is_aggregator() {

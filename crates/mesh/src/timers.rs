@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use swimlet_protocol::{MemberKey, Moment};
 
-use crate::constants::{PULSE_INTERVAL, SUSPENDED_AFTER, SWEEP_INTERVAL};
+use crate::constants::{
+    LATENESS_FADES, LATENESS_PATIENCE, PULSE_INTERVAL, SLOWDOWN_STEP, SUSPENDED_AFTER,
+    SWEEP_INTERVAL,
+};
 
 /// A timer. Each value is set at most once, so the member table bounds the queue. Timers that are
 /// due at the same time fire in this order.
@@ -30,10 +33,8 @@ pub(crate) enum Timer {
     Reports,
     /// The next gossip tick is due.
     Gossip,
-    /// An aggregator's broadcast of state changes is due.
+    /// An aggregator's next broadcast, or the next slice of one, is due.
     Broadcast,
-    /// An aggregator's broadcast of joins is due.
-    BroadcastJoins,
     /// The next round of joins is due.
     Join,
     /// A repeated join through a seed is due.
@@ -55,6 +56,9 @@ pub(crate) struct Timers {
     next: Option<(Moment, Timer)>,
     /// A wake-up without a timer, which reveals a pause of an idle process.
     pulse: Moment,
+    /// The longest delay of a recent wake-up. It fades by [`LATENESS_FADES`].
+    lateness: Duration,
+    woken_at: Moment,
 }
 
 impl Timers {
@@ -63,6 +67,8 @@ impl Timers {
             set: Vec::new(),
             next: None,
             pulse: now + PULSE_INTERVAL,
+            lateness: Duration::ZERO,
+            woken_at: now,
         }
     }
 
@@ -127,6 +133,29 @@ impl Timers {
     /// Returns how long the wake-up is overdue, if that is so long that the process was paused.
     pub(crate) fn pause(&self, now: Moment) -> Option<Duration> {
         Some(now.since(self.next_wake()?)).filter(|late| *late > SUSPENDED_AFTER)
+    }
+
+    /// Records a wake-up, before its timers fire.
+    pub(crate) fn on_wake(&mut self, now: Moment) {
+        let late = self
+            .next_wake()
+            .map_or(Duration::ZERO, |due| now.since(due));
+        let faded = self
+            .lateness
+            .saturating_sub(now.since(self.woken_at) / LATENESS_FADES);
+        self.lateness = late.min(SUSPENDED_AFTER).max(faded);
+        self.woken_at = now;
+        self.on_running(now);
+    }
+
+    /// Returns how much longer this member waits for an answer, because it runs late itself.
+    pub(crate) fn patience(&self) -> Duration {
+        self.lateness * LATENESS_PATIENCE
+    }
+
+    /// Returns the factor by which gossip and repair slow down: 1 while timers fire on time.
+    pub(crate) fn slowdown(&self) -> u32 {
+        1 + millis(self.lateness) / millis(SLOWDOWN_STEP)
     }
 
     /// Records that the process is running.

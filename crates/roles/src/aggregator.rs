@@ -195,6 +195,11 @@ impl Aggregator {
         self.judge.set_routes(now, node, routes);
     }
 
+    /// Like [`Judge::set_request_backlog`].
+    pub const fn set_request_backlog(&mut self, has_backlog: bool) {
+        self.judge.set_request_backlog(has_backlog);
+    }
+
     /// Like [`Judge::take_node_request`].
     pub fn take_node_request(&mut self) -> Option<NodeRef> {
         self.judge.take_node_request()

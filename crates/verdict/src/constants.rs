@@ -57,9 +57,6 @@ pub const UNVERIFIABLE_AFTER: Duration = Duration::from_secs(5);
 /// failure reports still count. It is half the scale, where the member's own timeouts have grown
 /// fivefold.
 pub const HEALTH_COUNTED_MAX: u8 = 4;
-/// The number of open cases above which co-observers' results count as the first verification
-/// round. Their probes are equally independent, and the verifiers are already busy.
-pub const CO_OBSERVERS_COUNT_ABOVE: usize = 50;
 /// The delay after the requested wake-up beyond which the judge assumes that its process was paused
 /// ([`crate::Input::Suspended`]).
 ///
@@ -212,6 +209,9 @@ pub(crate) const RECENT_ECHOES_MAX: usize = 1_024;
 pub const REQUEST_INTERVAL: Duration = Duration::from_millis(20);
 /// The number of requests that may be sent at once.
 pub const REQUEST_BURST: u32 = 100;
+/// The number of suspects that one tick asks while none waits in the Kubernetes client: twice as many as
+/// that sends concurrently.
+pub(crate) const REQUESTS_PER_TICK: usize = 16;
 /// The number of requests through Nodes in one second. Every client that watches Nodes pays for them.
 pub(crate) const NODE_REQUESTS_PER_SECOND: usize = 10;
 /// The minimum time between two accepted requests through one Node.
@@ -275,8 +275,8 @@ pub const QUORUM_CHECK_NODES: usize = 200;
 pub const QUORUM_CHECK_ERRORS: usize = 3;
 /// The interval between quorum checks while a node is being verified.
 pub const QUORUM_CHECK_EVERY: Duration = Duration::from_millis(500);
-/// How long a reply to the quorum check stays valid, since a partition may have begun after it. Two
-/// of three replies may be lost.
+/// How long a reply to the quorum check stays valid, since a partition may have begun after it. A
+/// lost reply is requested again within that time.
 pub const QUORUM_CHECK_FRESH: Duration = Duration::from_millis(1_500);
 /// The maximum time that an unsolicited packet is assumed to have been in transit.
 pub const UNDER_WAY_MAX: Duration = Duration::from_millis(500);
@@ -392,6 +392,14 @@ pub const FEW_CASES_MAX: usize = 100;
 /// The interval between evaluations when no case is open; they check for silent agents and update
 /// the circuit breakers.
 pub const TICK_IDLE: Duration = Duration::from_secs(1);
+/// The number of open cases above which they share the judge's time: rounds and evaluations are then
+/// further apart.
+pub(crate) const CROWDED_ABOVE: usize = 16;
+/// The interval between evaluations of so many cases. An overloaded judge doubles it, and a Lease read
+/// still stays fresh for two of them.
+pub(crate) const TICK_CROWDED: Duration = Duration::from_millis(200);
+/// The number of agents that are polled while no mark needs the quorum check, to time their replies.
+pub(crate) const PACE_SAMPLE: usize = 4;
 /// Rounds due within this time go out together, so that cases share datagrams.
 pub const ROUND_SLACK: Duration = Duration::from_millis(150);
 
@@ -415,3 +423,6 @@ pub const TAKEN_BACK_WINDOW: Duration = Duration::from_secs(600);
 /// No longer used: the number of reverted marks that weakened all evidence.
 #[deprecated(note = "the judge no longer uses it")]
 pub const TAKEN_BACK_MAX: usize = 2;
+/// No longer used: the number of open cases above which failure reports counted as a round.
+#[deprecated(note = "the judge no longer uses it")]
+pub const CO_OBSERVERS_COUNT_ABOVE: usize = 50;

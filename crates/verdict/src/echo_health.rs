@@ -12,7 +12,7 @@ use swimlet_protocol::{Moment, Zone};
 
 use crate::constants::{
     API_SERVER_LOST_FOR, ECHO_GAP_ELECTION, ECHO_GAP_MAX, ECHO_WITHIN, GRADED_WITHIN, HEARD_WITHIN,
-    SAMPLE_MIN,
+    REQUEST_BURST, SAMPLE_MIN,
 };
 use crate::echo::Echo;
 use crate::nodes::Nodes;
@@ -234,6 +234,18 @@ impl EchoHealth {
             sample.open_through_node.sort_unstable();
         }
         self.samples = samples;
+    }
+
+    /// Discards the pods' samples until a whole burst of suspects has been asked. A slow API server must not
+    /// leave a node to a sample that the rate limit would have let answer for itself.
+    pub(crate) fn await_burst(&mut self, nodes: &Nodes) {
+        let was_asked =
+            |node: &&Node| node.case.is_some() && node.requests.asked_at() >= node.suspected_at();
+        if nodes.values().filter(was_asked).count() < REQUEST_BURST as usize {
+            self.samples
+                .values_mut()
+                .for_each(|sample| sample.unanswered.clear());
+        }
     }
 
     /// For a suspect whose pod was not asked, since when [`SAMPLE_MIN`] others of its zone have left

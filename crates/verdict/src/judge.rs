@@ -118,6 +118,8 @@ pub struct Judge {
 
     // Gathering evidence.
     rounds: Rounds,
+    /// Whether a member has joined since the last tick, while a case was open.
+    has_new_members: bool,
     leases: LeaseReads,
     requester: Requester,
     node_requester: NodeRequester,
@@ -158,6 +160,7 @@ impl Judge {
             orphans: Orphans::default(),
             waiting_pods: Arc::default(),
             rounds: Rounds::default(),
+            has_new_members: false,
             leases: LeaseReads::default(),
             requester: Requester::default(),
             node_requester: NodeRequester::default(),
@@ -189,6 +192,18 @@ impl Judge {
     #[must_use]
     pub const fn last_tick(&self) -> Moment {
         self.scheduler.last_tick()
+    }
+
+    /// Names the host of the aggregator that holds the election's Lease, or `None` if it is unknown. A
+    /// follower then checks its quorum only while that host is silent.
+    pub fn set_leader_host(&mut self, host: Option<NodeName>) {
+        self.leadership.set_holder_host(host);
+    }
+
+    /// Says whether heartbeat requests are waiting to be sent. The judge then asks further suspects only
+    /// as fast as the API server accepts them.
+    pub const fn set_request_backlog(&mut self, has_backlog: bool) {
+        self.requester.set_backlog(has_backlog);
     }
 
     /// Declares that nodes in observe mode get no heartbeat requests. They are then reported as early
@@ -422,7 +437,7 @@ impl Judge {
             Input::AgentPod { node, pod } => self.on_agent_pod(node, pod),
             Input::RequestFailed(node) => self
                 .requester
-                .record_failure(self.world.nodes.get_mut(&node)),
+                .record_failure(self.now, self.world.nodes.get_mut(&node)),
             Input::ControlPlaneNode(node) => self.on_control_plane_node(&node),
             Input::ApiServerLost => self.echoes.lose_api_server(self.now),
             // `step` has handled the pause and the time.

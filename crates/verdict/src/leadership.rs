@@ -31,6 +31,8 @@ pub(crate) struct Leadership {
     peer_lost_at: Option<Moment>,
     /// The hosts of the lost aggregators, and when they were lost; at most one entry per Node.
     lost_hosts: BTreeMap<NodeName, Moment>,
+    /// The host of the aggregator that holds the election's Lease, if that is known.
+    holder_host: Option<NodeName>,
 }
 
 impl Leadership {
@@ -45,6 +47,7 @@ impl Leadership {
             peer_views: BTreeMap::new(),
             peer_lost_at: None,
             lost_hosts: BTreeMap::new(),
+            holder_host: None,
         }
     }
 
@@ -54,6 +57,15 @@ impl Leadership {
 
     pub(crate) const fn elected_at(&self) -> Option<Moment> {
         self.elected_at
+    }
+
+    pub(crate) fn set_holder_host(&mut self, host: Option<NodeName>) {
+        self.holder_host = host;
+    }
+
+    /// Whether this aggregator would act on the node's failure: by a mark, or by replacing the leader.
+    pub(crate) fn acts_on(&self, node: &NodeName) -> bool {
+        self.is_leader() || self.holder_host.as_ref().is_none_or(|host| host == node)
     }
 
     /// Records the election's result, and returns whether it is a change.

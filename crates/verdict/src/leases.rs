@@ -77,6 +77,10 @@ impl LeaseReads {
         requested
     }
 
+    pub(crate) const fn are_at_limit(&self) -> bool {
+        self.in_flight >= LEASE_READS_MAX
+    }
+
     /// Gives the fallback its budget for the next second.
     pub(crate) fn renew_budget(&mut self, now: Moment, nodes: &Nodes) {
         let agentless = nodes.values().filter(|node| !node.had_agent(now)).count();

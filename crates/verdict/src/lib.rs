@@ -71,6 +71,7 @@ mod nodes;
 mod orphans;
 mod outbox;
 pub mod output;
+mod pace;
 mod percent;
 pub mod policy;
 mod pools;

@@ -7,7 +7,7 @@ use swimlet_protocol::{Moment, NodeName, RateLimiter, Zone};
 use crate::constants::{
     API_SERVER_LOST_FOR, ASK_AGAIN_AFTER, ASK_GAP_MIN, CONTROL_BURST, CONTROL_INTERVAL,
     CONTROLS_UNANSWERED_MAX, ECHO_GAP_MAX, ECHO_WITHIN, HEARD_WITHIN, NODES_MAX,
-    RENEWAL_SEEN_WITHIN, REQUEST_BURST, REQUEST_INTERVAL,
+    RENEWAL_SEEN_WITHIN, REQUEST_BURST, REQUEST_INTERVAL, REQUESTS_PER_TICK,
 };
 use crate::echo::Echo;
 use crate::echo_health::EchoHealth;
@@ -28,6 +28,9 @@ pub(crate) struct Requester {
     /// The control requests of the last [`API_SERVER_LOST_FOR`], oldest first.
     controls: Vec<(NodeName, Moment)>,
     rate_limit: RateLimiter,
+    /// Whether requests wait in the Kubernetes client's queue; `None` if the caller does not say.
+    has_backlog: Option<bool>,
+    failed_at: Option<Moment>,
     stats: RequestStats,
 }
 
@@ -49,6 +52,8 @@ impl Default for Requester {
             controls: Vec::new(),
             // One more token, for a control request.
             rate_limit: RateLimiter::new(REQUEST_INTERVAL, REQUEST_BURST + 1),
+            has_backlog: None,
+            failed_at: None,
             stats: RequestStats::default(),
         }
     }
@@ -66,6 +71,24 @@ impl Requester {
     /// The counters, which requests through Nodes share.
     pub(crate) const fn counters(&mut self) -> &mut RequestStats {
         &mut self.stats
+    }
+
+    pub(crate) const fn set_backlog(&mut self, has_backlog: bool) {
+        self.has_backlog = Some(has_backlog);
+    }
+
+    /// How many suspects this tick may ask. A request that expires in the client's queue counts as failed,
+    /// which postpones its node's mark by most of a minute.
+    ///
+    /// If requests fail and none is echoed, waiting would only delay those through Nodes.
+    pub(crate) fn room(&self, view: &View<'_>) -> usize {
+        let is_broken = self.failed_at.is_within(view.now, ECHO_GAP_MAX)
+            && !view.echoes.worked_recently(view.now);
+        match self.has_backlog.filter(|_| !is_broken) {
+            None => usize::MAX,
+            Some(true) => 0,
+            Some(false) => REQUESTS_PER_TICK,
+        }
     }
 
     /// Keeps a pod until its Node is listed.
@@ -95,7 +118,8 @@ impl Requester {
         Some(echo)
     }
 
-    pub(crate) fn record_failure(&mut self, node: Option<&mut Node>) {
+    pub(crate) fn record_failure(&mut self, now: Moment, node: Option<&mut Node>) {
+        self.failed_at = Some(now);
         self.stats.failed += 1;
         if let Some(node) = node {
             node.requests.fail();

@@ -8,14 +8,15 @@ use swimlet_protocol::frame::{SUBJECTS_MAX, VerifySubject};
 use swimlet_protocol::{MemberKey, Moment};
 
 use crate::constants::{
-    ALL_LEFT_WITHIN, ANSWER_WITHIN, ASKS_MAX, CASES_PER_ROUND_MAX, DIRECT_CHECK_INTERVAL,
-    FAST_ROUNDS_FOR, FEW_CASES_MAX, HOST_MAY_FOLLOW_FOR, LEFT_CHECK_INTERVAL, QUORUM_CHECK_EVERY,
-    ROUND_SLACK,
+    ALL_LEFT_WITHIN, ANSWER_WITHIN, ASKS_MAX, CASES_PER_ROUND_MAX, CROWDED_ABOVE,
+    DIRECT_CHECK_INTERVAL, FAST_ROUNDS_FOR, FEW_CASES_MAX, HOST_MAY_FOLLOW_FOR,
+    LEFT_CHECK_INTERVAL, PACE_SAMPLE, QUORUM_CHECK_EVERY, ROUND_SLACK, ROUNDS_KEPT,
 };
 use crate::input::AnswerSeen;
 use crate::nodes::{Nodes, Slot};
 use crate::outbox::Outbox;
 use crate::output::{Ask, Output};
+use crate::pace::Pace;
 use crate::standing::Stats;
 use crate::state::Node;
 use crate::suspicion::{Check, Round, Suspicion};
@@ -37,6 +38,7 @@ pub(crate) struct Rounds {
     /// The rotation that gives every zone, verifier and Lease read its turn.
     turn: usize,
     next_quorum_check: Moment,
+    pub(crate) pace: Pace,
     started: u64,
     answers: u64,
     unsolicited: u64,
@@ -88,7 +90,7 @@ impl Rounds {
     /// Plans one round for all cases that are due, so that one datagram carries many subjects.
     pub(crate) fn plan(&self, view: &View<'_>) -> Vec<Planned> {
         let turn = self.turn.wrapping_add(1);
-        let mut due = due_cases(view);
+        let mut due = due_cases(view, self.pace.budget(view.world.nodes.len()));
         // An overloaded verifier skips the last subjects. Cases with the fewest verifiers come
         // first, and the others take turns.
         let start = start_of(turn, due.len());
@@ -151,24 +153,45 @@ impl Rounds {
             }
         }
         self.started += 1;
+        self.pace.spend(plan.len());
         self.send(now, round, batch, outbox);
     }
 
-    /// The agents to poll, if a quorum check is due. Checks run while any node is being verified,
-    /// because most of the cluster must be answering when the node is found silent.
+    /// The agents to poll, if a quorum check is due. Checks run while a silent node is verified,
+    /// because most of the cluster must be answering when the node is found silent. Otherwise, many
+    /// open cases have a few agents polled for the [`Pace`].
     pub(crate) fn plan_quorum_check(&self, view: &View<'_>) -> Option<Vec<MemberKey>> {
-        let needs_quorum = |node: &Node| {
+        let is_at_full_rate = |node: &&Node| {
             node.case.as_ref().is_some_and(|case| {
                 view.verifies(case) && round_interval(view, node, case) < LEFT_CHECK_INTERVAL
             })
         };
         let nodes = &view.world.nodes;
-        if view.now < self.next_quorum_check || !nodes.values().any(needs_quorum) {
+        if view.now < self.next_quorum_check {
             return None;
         }
+        // A case that the first verifiers close costs no check.
+        let needs_quorum = nodes
+            .values()
+            .filter(is_at_full_rate)
+            .any(|node| view.leadership.acts_on(node.name()) && view.silence_began(node).is_some());
+        let count = match (needs_quorum, view.census.open > CROWDED_ABOVE) {
+            (true, _) => usize::MAX,
+            (false, true) => PACE_SAMPLE,
+            (false, false) => return None,
+        };
         let size = view.census.population();
-        let polled = |node: &&Node| node.is_alive(view.now) && World::is_sampled(node, size);
-        let polled = nodes.values().filter(polled);
+        // A reply stays fresh for three checks, so it may skip one.
+        let has_just_replied = |node: &Node| {
+            node.contact
+                .last_known_alive()
+                .is_younger(view.now, QUORUM_CHECK_EVERY * 3 / 2)
+        };
+        let polled = |node: &&Node| {
+            node.is_alive(view.now) && World::is_sampled(node, size) && !has_just_replied(node)
+        };
+
+        let polled = nodes.values().filter(polled).take(count);
         Some(polled.map(|node| node.seen.key).collect())
     }
 
@@ -179,7 +202,9 @@ impl Rounds {
         agents: &[MemberKey],
         outbox: &mut Outbox,
     ) {
-        self.next_quorum_check = now + QUORUM_CHECK_EVERY;
+        // A reply that is only late must not cause another request.
+        let patience = QUORUM_CHECK_EVERY / 2 * u32::from(self.pace.slowdown() > 1);
+        self.next_quorum_check = now + QUORUM_CHECK_EVERY + patience;
         let round = self.next_id();
         let batch = agents.iter().map(|agent| (*agent, Vec::new())).collect();
         self.send(now, round, batch, outbox);
@@ -229,6 +254,7 @@ impl Rounds {
     /// Returns the request that a verifier has answered; `None` if the reply is unsolicited or late.
     pub(crate) fn complete(
         &mut self,
+        now: Moment,
         round: u32,
         verifier: MemberKey,
         nodes: &mut Nodes,
@@ -238,6 +264,9 @@ impl Rounds {
             return None;
         };
         self.answers += 1;
+        if request.subjects.is_empty() {
+            self.pace.record_reply(now.since(request.sent_at));
+        }
         if let Some(node) = nodes.by_key_mut(verifier) {
             node.contact.record_reply(request.sent_at);
         }
@@ -297,7 +326,10 @@ impl Rounds {
 }
 
 /// The cases whose round is due. If there is one, those due within [`ROUND_SLACK`] join it.
-fn due_cases<'a>(view: &View<'a>) -> Vec<(Slot, &'a Suspicion)> {
+///
+/// If they exceed the `budget`, those that have begun come first, so that some finish. Marked nodes come
+/// last.
+fn due_cases<'a>(view: &View<'a>, budget: usize) -> Vec<(Slot, &'a Suspicion)> {
     let nodes = &view.world.nodes;
     let due_by = |time| {
         let case_of = |(slot, node): (Slot, &'a Node)| Some((slot, node.case.as_ref()?));
@@ -308,8 +340,24 @@ fn due_cases<'a>(view: &View<'a>) -> Vec<(Slot, &'a Suspicion)> {
         return Vec::new();
     }
     let mut due: Vec<_> = due_by(view.now + ROUND_SLACK).collect();
-    due.sort_unstable_by_key(|(slot, case)| (case.next_round_at(), nodes[*slot].name()));
-    due.truncate(CASES_PER_ROUND_MAX);
+    due.sort_unstable_by_key(|(slot, case)| {
+        let node = &nodes[*slot];
+        let has_begun = (1..ROUNDS_KEPT).contains(&case.rounds().count());
+        (
+            node.is_marked(),
+            !node.is_undecided(),
+            !has_begun,
+            case.next_round_at(),
+            node.name(),
+        )
+    });
+    // A few cases never wait, not even behind the direct checks of many others.
+    let exempt = match (view.census.open, view.census.undecided) {
+        (..=CROWDED_ABOVE, _) => due.len(),
+        (_, ..=CROWDED_ABOVE) => due.partition_point(|(slot, _)| nodes[*slot].is_undecided()),
+        _ => 0,
+    };
+    due.truncate(budget.min(CASES_PER_ROUND_MAX).max(exempt));
     due
 }
 
@@ -318,11 +366,23 @@ fn round_interval(view: &View<'_>, node: &Node, case: &Suspicion) -> Duration {
     if node.is_marked() || node.objections.cut_off().is_some() {
         DIRECT_CHECK_INTERVAL
     } else if needs_witnesses(view.now, node, case) {
-        node.profile.round_interval()
+        silent_interval(view, node)
     } else if may_go_down_soon(view, node) {
         LEFT_CHECK_INTERVAL
     } else {
         DIRECT_CHECK_INTERVAL
+    }
+}
+
+/// The interval between the rounds of a silent node. Among many cases, a mark gets the two rounds that it
+/// needs instead of four.
+fn silent_interval(view: &View<'_>, node: &Node) -> Duration {
+    let interval = node.profile.round_interval();
+    if view.census.undecided > CROWDED_ABOVE {
+        // Twice the interval would pass for a direct check.
+        interval * 19 / 10
+    } else {
+        interval
     }
 }
 

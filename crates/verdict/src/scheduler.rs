@@ -87,7 +87,8 @@ impl Scheduler {
         }
     }
 
-    fn postpone(&mut self, until: Moment) {
+    /// Lets no tick begin before `until`.
+    pub(crate) fn postpone(&mut self, until: Moment) {
         self.inputs_until = self.inputs_until.max(until);
         self.next_tick = self.next_tick.max(until);
     }

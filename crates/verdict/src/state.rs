@@ -13,8 +13,8 @@ pub(crate) use self::marks::{Marks, PodMark, Write, WriteState};
 pub(crate) use self::objections::{CutOff, Objections};
 use crate::config::Profile;
 use crate::constants::{
-    ECHO_WITHIN, GRADED_WITHIN, HEARD_WITHIN, HEARTBEAT_LOOK, LEASE_READ_INTERVAL,
-    SHUTDOWN_STALE_AFTER,
+    DIRECT_CHECK_INTERVAL, ECHO_WITHIN, GRADED_WITHIN, HEARD_WITHIN, HEARTBEAT_LOOK,
+    LEASE_READ_INTERVAL, SHUTDOWN_STALE_AFTER,
 };
 use crate::echo::EchoTrack;
 use crate::heartbeat::HeartbeatTrack;
@@ -183,6 +183,19 @@ impl Node {
         }
     }
 
+    /// While cases compete for rounds, expires those of a case that has waited too long, and cancels the
+    /// round that was planned before a mark.
+    pub(crate) fn review_rounds(&mut self, now: Moment) {
+        let is_undecided = self.is_undecided();
+        match &mut self.case {
+            Some(case) if is_undecided => case.expire_rounds(now),
+            Some(case) if shown_mark(&self.seen).is_some() => {
+                case.slow_down_to(DIRECT_CHECK_INTERVAL)
+            }
+            _ => {}
+        }
+    }
+
     /// Restarts every silence after a process pause, and leaves `missed` out of the time windows.
     pub(crate) fn resume(&mut self, now: Moment, missed: Duration) {
         self.heartbeats.restart_silence(now, missed);
@@ -333,6 +346,18 @@ impl Node {
     pub(crate) fn is_missed(&self) -> bool {
         let case = self.case.as_ref();
         case.is_some_and(|case| case.is_accused() && !case.host_answered())
+    }
+
+    /// Whether reports from this host about `subject` count.
+    pub(crate) fn can_accuse(&self, subject: &Self) -> bool {
+        self.seen.key != subject.seen.key && self.confirmed_at().is_none()
+    }
+
+    /// Whether peers miss the node, and neither a mark nor its kubelet has settled that.
+    pub(crate) fn is_undecided(&self) -> bool {
+        (self.is_missed() || self.confirmed_at().is_some())
+            && !self.is_marked()
+            && self.objections.cut_off().is_none()
     }
 
     /// Whether the node failed within the last minute. An unconfirmed failure counts too, so that the

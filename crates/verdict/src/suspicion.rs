@@ -7,8 +7,8 @@ use swimlet_protocol::frame::{AgentAnswer, PortAnswer};
 use swimlet_protocol::{MemberKey, Moment};
 
 use crate::constants::{
-    ACCUSERS_MAX, AGGREGATORS_MAX, DIRECT_CHECK_INTERVAL, HEALTH_COUNTED_MAX, OBSERVERS_MAX,
-    QUORUM_CHECK_EVERY, ROUNDS_KEPT, ROUNDS_MIN,
+    ACCUSERS_MAX, AGGREGATORS_MAX, ANSWER_WITHIN, DIRECT_CHECK_INTERVAL, HEALTH_COUNTED_MAX,
+    OBSERVERS_MAX, QUORUM_CHECK_EVERY, ROUNDS_KEPT, ROUNDS_MIN,
 };
 use crate::input::AnswerSeen;
 use crate::switches::Switches;
@@ -362,8 +362,22 @@ impl Suspicion {
         self.verify_at_full_rate(now);
     }
 
+    /// Discards the rounds if the next one is long overdue, because it might have found a sign of life.
+    pub(crate) fn expire_rounds(&mut self, now: Moment) {
+        if now.since(self.next_round_at) > ANSWER_WITHIN {
+            self.rounds.clear();
+            self.full_before = 0;
+        }
+    }
+
     pub(crate) fn verify_at_full_rate(&mut self, now: Moment) {
         (self.fast_since, self.next_round_at) = (now, now);
+    }
+
+    /// Leaves at least `interval` between the latest round and the next.
+    pub(crate) fn slow_down_to(&mut self, interval: Duration) {
+        let earliest = self.rounds.back().map(|round| round.asked_at + interval);
+        self.next_round_at = earliest.at_least(self.next_round_at);
     }
 
     /// Brings the next round forward to `time`.
@@ -377,7 +391,7 @@ impl Suspicion {
     pub(crate) fn resume_full_rate(&mut self, asked_at: Moment, interval: Duration) -> bool {
         let alive_until = self.tls_answered_at.unwrap_or(self.opened_at);
         let resumes = self.rounds.back().map(Round::asked_at) == Some(asked_at)
-            && self.next_round_at > asked_at + interval
+            && self.next_round_at >= asked_at + interval * 2
             && asked_at > alive_until
             && self.fast_since <= alive_until;
         if resumes {

@@ -77,6 +77,8 @@ pub(crate) struct Census {
     pub(crate) left_recently: usize,
     /// The number of nodes that need evaluation, such as those with an open case.
     pub(crate) open: usize,
+    /// The number of nodes that peers miss, and that are not marked yet.
+    pub(crate) undecided: usize,
     /// Hosts whose failure reports count. Only one more node is listed than a verdict needs as
     /// witnesses, because one may be the subject.
     pub(crate) hosts: BTreeSet<Host>,
@@ -174,8 +176,8 @@ impl World {
         let Some(host) = self.host_node(member) else {
             return self.host_of(member);
         };
-        let counts = host.seen.key != subject.seen.key && host.confirmed_at().is_none();
-        counts.then(|| Host::Node(host.name().clone()))
+        host.can_accuse(subject)
+            .then(|| Host::Node(host.name().clone()))
     }
 
     /// Whether an answer from this kubelet address and port is the node's. Every other Node that lists
@@ -222,6 +224,7 @@ impl World {
         for node in self.nodes.values() {
             if node.needs_evaluation() {
                 census.open += 1;
+                census.undecided += usize::from(node.is_undecided());
             }
             if !node.is_monitored(now) {
                 continue;

@@ -17,6 +17,12 @@ impl KubeClientHandle {
         queued.map_err(|node| Box::new(Input::RequestFailed(node)))
     }
 
+    /// Returns whether heartbeat requests wait for earlier ones to end.
+    #[must_use]
+    pub fn has_request_backlog(&self) -> bool {
+        !self.requests.is_empty()
+    }
+
     /// Returns the routes of heartbeat requests, and the sender of those through Nodes.
     #[must_use]
     pub const fn router(&self) -> &Router {

@@ -55,6 +55,10 @@ pub(crate) struct RequestQueue {
 }
 
 impl RequestQueue {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.sender.capacity() == QUEUED_MAX
+    }
+
     /// Queues a request. Returns its node if the queue is full or requests to it are off.
     pub(crate) fn push(&self, request: HeartbeatRequest) -> Result<(), NodeName> {
         if !self.gate.allows(&request.node) {

@@ -1,13 +1,14 @@
 //! An aggregator's broadcasts to all its links.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use swimlet_protocol::codec::encoded_len;
 use swimlet_protocol::frame::{NEWS_MAX, News, Update};
 use swimlet_protocol::{Frame, MemberKey, Moment};
 
 use crate::constants::{
-    JOINS_AT_ONCE, NEWS_BYTES, NEWS_QUEUE_MAX, WORDS_AGAIN, WORDS_AGAIN_MAX, WORDS_INTERVAL,
+    BROADCAST_INTERVAL_MAX, CHANGES_AT_ONCE, JOINS_AT_ONCE, NEWS_BYTES, NEWS_QUEUE_MAX,
+    SLICE_FRAMES, SLICE_INTERVAL, WORDS_AGAIN, WORDS_AGAIN_MAX, WORDS_INTERVAL,
 };
 use crate::links::Links;
 use crate::runtime::Runtime;
@@ -25,13 +26,21 @@ pub(crate) struct Broadcasts {
     /// When the oldest update in `to_repeat` was sent.
     unrepeated_since: Option<Moment>,
     joins: BTreeMap<MemberKey, Update>,
-    joins_sent_at: Option<Moment>,
+    /// The frames of the current batch, with the links that have yet to get them.
+    in_progress: VecDeque<(Vec<News>, Vec<MemberKey>)>,
+    /// The earliest time of the next batch.
+    next_batch: Moment,
     dropped: u64,
 }
 
 impl Broadcasts {
     pub(crate) const fn dropped(&self) -> u64 {
         self.dropped
+    }
+
+    /// Returns whether more state changes wait than the next batch takes.
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.unsent.len() > CHANGES_AT_ONCE
     }
 
     /// Queues a state change, replacing an older one about the same member.
@@ -47,48 +56,77 @@ impl Broadcasts {
         } else {
             self.dropped += 1;
         }
-        timers.set_at_latest(Timer::Broadcast, next_batch(now, self.sent_at));
+        self.schedule_batch(now, timers);
     }
 
-    /// Queues a join. The caller then [schedules](Self::schedule_joins) the batch.
-    pub(crate) fn push_join(&mut self, about: MemberKey, update: Update) {
+    /// Queues a join. Anti-entropy repairs lost ones.
+    pub(crate) fn push_join(
+        &mut self,
+        now: Moment,
+        about: MemberKey,
+        update: Update,
+        timers: &mut Timers,
+    ) {
         self.dropped += u64::from(!insert(&mut self.joins, about, update));
+        self.schedule_batch(now, timers);
     }
 
-    pub(crate) fn schedule_joins(&self, now: Moment, timers: &mut Timers) {
-        timers.set_at_latest(Timer::BroadcastJoins, next_batch(now, self.joins_sent_at));
-    }
-
-    /// Handles [`Timer::Broadcast`].
+    /// Handles [`Timer::Broadcast`]: sends one slice of a batch, so that thousands of links do not stall
+    /// the process.
     pub(crate) fn send(&mut self, now: Moment, links: &Links, rt: &mut Runtime) {
-        if self.repeat_at().is_some_and(|due| due <= now) {
-            self.unrepeated_since = None;
-            let peers: Vec<_> = links.not_in_sync_after(self.sent_at).collect();
-            send_to(&peers, self.take_repeats(), rt);
+        let slowdown = rt.timers.slowdown();
+        if self.in_progress.is_empty() {
+            self.begin_batch(now, links);
+            self.next_batch = now + (WORDS_INTERVAL * slowdown).min(BROADCAST_INTERVAL_MAX);
         }
-        let updates = self.take_unsent();
-        if !updates.is_empty() {
+        let mut sent = 0;
+        while sent < SLICE_FRAMES
+            && let Some((frames, peers)) = self.in_progress.front_mut()
+        {
+            let Some(peer) = peers.pop() else {
+                self.in_progress.pop_front();
+                continue;
+            };
+            for frame in frames.iter().filter(|_| links.is_up(peer)) {
+                rt.send(peer, Frame::Gossip(frame.clone()));
+                sent += 1;
+            }
+        }
+        if self.in_progress.is_empty() {
+            self.schedule_batch(now, &mut rt.timers);
+        } else {
+            rt.timers
+                .set(Timer::Broadcast, now + SLICE_INTERVAL * slowdown);
+        }
+    }
+
+    fn schedule_batch(&self, now: Moment, timers: &mut Timers) {
+        let has_new = !self.unsent.is_empty() || !self.joins.is_empty();
+        let due = if has_new { Some(now) } else { self.repeat_at() };
+        if let Some(due) = due
+            && self.in_progress.is_empty()
+        {
+            timers.set_at_latest(Timer::Broadcast, due.max(self.next_batch).max(now));
+        }
+    }
+
+    fn begin_batch(&mut self, now: Moment, links: &Links) {
+        if self.unsent.len() < CHANGES_AT_ONCE && self.repeat_at().is_some_and(|due| due <= now) {
+            let peers = links.not_in_sync_after(self.sent_at);
+            let peers = peers.filter(|peer| links.gets_broadcasts(*peer)).collect();
+            let repeats = pack(self.take_repeats());
+            self.in_progress.push_back((repeats, peers));
+            self.unrepeated_since.take_if(|_| self.to_repeat.is_empty());
+        }
+        let changes = self.take_unsent();
+        if !changes.is_empty() {
             self.sent_at = Some(now);
             self.unrepeated_since.get_or_insert(now);
-            send_to(&links.peers().collect::<Vec<_>>(), updates, rt);
         }
-        if let Some(due) = self.repeat_at() {
-            rt.timers.set_at_latest(Timer::Broadcast, due);
-        }
-    }
-
-    /// Handles [`Timer::BroadcastJoins`]. Anti-entropy repairs lost joins.
-    pub(crate) fn send_joins(&mut self, now: Moment, links: &Links, rt: &mut Runtime) {
-        let joins = std::iter::from_fn(|| self.joins.pop_first());
-        let joins = joins
-            .take(JOINS_AT_ONCE)
-            .map(|(_, update)| update)
-            .collect();
-        send_to(&links.peers().collect::<Vec<_>>(), joins, rt);
-        self.joins_sent_at = Some(now);
-        if !self.joins.is_empty() {
-            self.schedule_joins(now, &mut rt.timers);
-        }
+        let joins = take_first(&mut self.joins, JOINS_AT_ONCE).into_values();
+        let peers = links.peers().filter(|peer| links.gets_broadcasts(*peer));
+        self.in_progress
+            .push_back((pack(joins.chain(changes).collect()), peers.collect()));
     }
 
     fn repeat_at(&self) -> Option<Moment> {
@@ -98,7 +136,7 @@ impl Broadcasts {
 
     /// Takes the new state changes, and keeps as many for the repeat as fit.
     fn take_unsent(&mut self) -> Vec<Update> {
-        let unsent = std::mem::take(&mut self.unsent);
+        let unsent = take_first(&mut self.unsent, CHANGES_AT_ONCE);
         let updates = unsent.values().cloned().collect();
         let room = NEWS_QUEUE_MAX.saturating_sub(self.to_repeat.len());
         self.to_repeat.extend(unsent.into_iter().take(room));
@@ -106,7 +144,9 @@ impl Broadcasts {
     }
 
     fn take_repeats(&mut self) -> Vec<Update> {
-        std::mem::take(&mut self.to_repeat).into_values().collect()
+        take_first(&mut self.to_repeat, CHANGES_AT_ONCE)
+            .into_values()
+            .collect()
     }
 }
 
@@ -119,8 +159,13 @@ pub(crate) fn send_to(peers: &[MemberKey], updates: Vec<Update>, rt: &mut Runtim
     }
 }
 
-fn next_batch(now: Moment, last: Option<Moment>) -> Moment {
-    last.map_or(now, |at| now.max(at + WORDS_INTERVAL))
+fn take_first(
+    updates: &mut BTreeMap<MemberKey, Update>,
+    count: usize,
+) -> BTreeMap<MemberKey, Update> {
+    std::iter::from_fn(|| updates.pop_first())
+        .take(count)
+        .collect()
 }
 
 /// Inserts or replaces an update. Returns `false` if the map is full.

@@ -65,16 +65,27 @@ impl Mesh {
     /// each member once. Gossip would deliver it several times, which matters while thousands join,
     /// so an agent gossips a join only while its home aggregator does not answer.
     pub(super) fn spread_join(&mut self, now: Moment, about: MemberKey, update: Update) {
-        let answers = |home| self.links.is_up(home) && self.prober.is_responsive(home);
         if self.local.is_aggregator() {
             if !self.gossip.is_muted() {
-                self.broadcasts.push_join(about, update);
+                self.broadcasts
+                    .push_join(now, about, update, &mut self.rt.timers);
             }
-            self.broadcasts.schedule_joins(now, &mut self.rt.timers);
-        } else if !self.home.healthy().is_some_and(answers) {
-            self.gossip
-                .push_paced(now, about, update, &mut self.rt.timers);
+        } else if !self.home_answers() {
+            self.spread_by_gossip(now, about, update);
         }
+    }
+
+    /// Gossips an update. While an aggregator's broadcasts arrive, it mostly travels on probes and acks.
+    pub(super) fn spread_by_gossip(&mut self, now: Moment, about: MemberKey, update: Update) {
+        if !self.local.is_aggregator() && !self.home_answers() {
+            self.gossip.hurry(now);
+        }
+        self.gossip.push(now, about, update, &mut self.rt.timers);
+    }
+
+    fn home_answers(&self) -> bool {
+        let answers = |home| self.links.is_up(home) && self.prober.is_responsive(home);
+        self.home.healthy().is_some_and(answers)
     }
 
     /// Spreads a member's current state.
@@ -91,7 +102,7 @@ impl Mesh {
                 return;
             }
         }
-        self.gossip.push(now, key, update, &mut self.rt.timers);
+        self.spread_by_gossip(now, key, update);
     }
 
     /// Sends a member the state that the table has for it, so that it can refute that.

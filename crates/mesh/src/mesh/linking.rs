@@ -205,7 +205,10 @@ impl Mesh {
             }
             if at > now {
                 self.rt.timers.set_at_latest(Timer::Repair, at);
-            } else if answered_before || self.links.take_dial(now, self.prober.health()) {
+            } else if answered_before
+// The home carries this member's signs of life, so only its backoff delays that dial.
+|| self.home.get() == Some(peer) || self.links.take_dial(now, self.prober.health())
+            {
                 self.links.dial(now, peer, &self.table, &mut self.rt);
             }
         }

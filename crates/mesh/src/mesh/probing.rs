@@ -89,22 +89,28 @@ impl Mesh {
             in_row: miss.in_row,
         });
         if miss.request_indirect {
-            self.request_indirect_probes(now, subject);
+            if self.prober.escalate(now, subject) {
+                self.request_indirect_probes(now, subject);
+            } else if self.prober.is_explained(subject) {
+                return;
+            }
         }
         if miss.others_reached {
             self.prober.worsen_health();
         }
         // An observer that reaches the subject replies within this time.
-        self.rt
-            .timers
-            .set(Timer::Accuse(subject), now + REACHED_GRACE);
+        self.rt.timers.set(
+            Timer::Accuse(subject),
+            now + REACHED_GRACE + self.rt.timers.patience(),
+        );
     }
 
     pub(super) fn on_probe(&mut self, now: Moment, from: MemberKey, probe: Probe) {
         let retry = self.recruiter.on_probe(now, from);
         if probe.target != self.local.generation() {
             self.reintroduce(from);
-        } else if matches!(probe.held, MemberState::Suspect | MemberState::Down) {
+        } else if probe.held == MemberState::Down {
+            // The ack alone ends a suspicion, which only observers and aggregators hold.
             self.refute(now, self.local.incarnation());
         }
         let turn = self
@@ -119,9 +125,10 @@ impl Mesh {
             news: self.updates_for(from, PIGGYBACK_BYTES),
         };
         self.rt.send(from, Frame::Ack(ack));
-        if self.table.state(from) == Some(MemberState::Suspect) {
-            // Lifeguard's buddy system, applied to incoming probes too.
-            self.notify(from, MemberState::Suspect);
+
+        if self.table.state(from) == Some(MemberState::Suspect) && !self.prober.is_target(from) {
+            // Its ack ends the suspicion. A refutation would have to reach the whole mesh.
+            self.recheck(now, from);
         }
         self.on_updates(now, from, probe.news);
         self.compare_digest(now, from, probe.digest);

@@ -7,7 +7,7 @@ use swimlet_protocol::{MemberKey, MemberState, Moment};
 
 use super::Mesh;
 use crate::api::Event;
-use crate::constants::{NEVER_REACHED_AFTER, VOUCH_GRACE};
+use crate::constants::{DIALS_TRIED_MIN, NEVER_REACHED_AFTER, VOUCH_GRACE};
 use crate::dissemination::send_to;
 use crate::reports::{Evidence, accept_self_report};
 use crate::timers::millis;
@@ -33,6 +33,12 @@ impl Mesh {
     pub(super) fn accuse_unreached(&mut self, now: Moment) {
         for unreached in self.prober.unreached(now) {
             let subject = unreached.subject;
+            // A member that is short of CPU postpones its dials, and lets them time out.
+            let was_tried =
+                self.links.is_up(subject) || self.links.failures(subject) >= DIALS_TRIED_MIN;
+            if !was_tried || self.slowdown() > 2 {
+                continue;
+            }
             // A path that never worked proves nothing against a member that answers others.
             if !unreached.has_pending_requests {
                 self.request_indirect_probes(now, subject);
@@ -108,6 +114,7 @@ impl Mesh {
     /// Handles claims from their accuser, or relayed by an aggregator.
     pub(super) fn on_claims(&mut self, now: Moment, from: MemberKey, claims: Vec<Claim>) {
         let (relayed, queued_ms) = (self.is_aggregator(from), self.queued_ms(now));
+        let mut already_down = Vec::new();
         for mut claim in claims {
             if !self.local.is_aggregator() || (claim.accuser != from && !relayed) {
                 self.rt.stats.dropped_role += 1;
@@ -120,6 +127,13 @@ impl Mesh {
             {
                 Some(Evidence::Accusation(accusation)) => {
                     self.on_accusation(now, claim.accuser, claim.subject, accusation);
+                    if !relayed && self.table.state(claim.subject) == Some(MemberState::Down) {
+                        already_down.extend(self.state_update(
+                            claim.subject,
+                            MemberState::Down,
+                            self.key(),
+                        ));
+                    }
                 }
                 Some(Evidence::Retraction) => {
                     self.suspicions.retract(claim.accuser, claim.subject);
@@ -132,6 +146,8 @@ impl Mesh {
                 self.reports.relay_claim(now, claim, &mut self.rt.timers);
             }
         }
+        // An observer goes on probing and reporting until it knows, and a broadcast may take a while.
+        send_to(&[from], already_down, &mut self.rt);
     }
 
     /// Handles self-reports from their agent, or relayed by an aggregator.

@@ -76,8 +76,7 @@ impl Mesh {
         if self.local.refute(now, accused_at, &mut self.rt) {
             self.prober.worsen_health();
             let update = self.local.announcement();
-            self.gossip
-                .push(now, self.local.key(), update.clone(), &mut self.rt.timers);
+            self.spread_by_gossip(now, self.local.key(), update.clone());
             send_to(
                 &self.links.peers().collect::<Vec<_>>(),
                 vec![update],

@@ -11,7 +11,7 @@ use super::Prober;
 use super::target::{Requester, Target};
 use crate::constants::{
     ASK_ALL_FROM, ASK_ALL_MISSES, ASK_GRACE, ASK_LINKS_MIN, CLAIM_AGAIN_BATCH, CLAIM_BATCH,
-    ERRANDS_MAX, MISSING_INTERVAL, PROBE_TIMEOUT, REPORT_FRESH,
+    ERRANDS_MAX, ESCALATION_INTERVAL_MAX, MISSING_INTERVAL, PROBE_TIMEOUT, REPORT_FRESH,
 };
 use crate::links::Links;
 use crate::runtime::Runtime;
@@ -36,6 +36,42 @@ pub(crate) struct Accuse {
 }
 
 impl Prober {
+    /// Returns whether it is the subject's turn for indirect probes and a repeated failure report, and
+    /// records that.
+    ///
+    /// Missing subjects take turns, so that many cost no more than one. Their direct probes go on, and an
+    /// answer retracts a report at once.
+    pub(crate) fn escalate(&mut self, now: Moment, subject: MemberKey) -> bool {
+        let interval = (REPORT_FRESH * self.others_missing(subject)).min(ESCALATION_INTERVAL_MAX);
+        let Some(target) = self.targets.get_mut(&subject) else {
+            return false;
+        };
+        let is_due = target
+            .escalated_at
+            .is_none_or(|at| now.since(at) >= interval);
+        if is_due {
+            target.escalated_at = Some(now);
+        }
+        is_due
+    }
+
+    /// Returns whether the subject's silence has been reported, or another peer has reached it since.
+    pub(crate) fn is_explained(&self, subject: MemberKey) -> bool {
+        self.has(subject, |target| {
+            target.reported || target.vouched_at > target.first_unanswered
+        })
+    }
+
+    /// Returns the number of other subjects whose answer is late or missing.
+    fn others_missing(&self, subject: MemberKey) -> u32 {
+        let others = self.targets.iter().filter(|(key, _)| **key != subject);
+        others
+            .map(|(_, target)| {
+                u32::from(target.is_subject && (target.is_missing() || target.is_late()))
+            })
+            .sum()
+    }
+
     /// Requests indirect probes from the subject's other observers and from aggregators. An ack
     /// that is only late causes no dials, because a handshake costs as much as a hundred probes.
     pub(crate) fn request_indirect_probes(
@@ -46,11 +82,17 @@ impl Prober {
         table: &Table,
         rt: &mut Runtime,
     ) {
-        let late = self.has(subject, Target::is_late);
+        let is_one_of_many = self.others_missing(subject) > 0;
+        // Most of a mass failure is Down before a new link or an aggregator could help.
+        let is_recent = |target: &Target| {
+            target.has_answered && target.silent(now) < ESCALATION_INTERVAL_MAX / 2
+        };
+        let uses_only_links =
+            self.has(subject, Target::is_late) || (is_one_of_many && self.has(subject, is_recent));
         let mut others = table.live_observers_of(subject, self.me);
         for &aggregator in table.aggregators() {
             // Most aggregators would have to dial the subject.
-            if !late && links.is_up(aggregator) && !others.contains(&aggregator) {
+            if !uses_only_links && links.is_up(aggregator) && !others.contains(&aggregator) {
                 others.push(aggregator);
             }
         }
@@ -59,14 +101,16 @@ impl Prober {
         let (mut linked, mut unlinked): (Vec<_>, Vec<_>) =
             others.into_iter().partition(|&key| links.is_up(key));
         unlinked.shuffle(&mut rt.rng);
-        let dials = if late {
-            0
-        } else {
-            ASK_LINKS_MIN.saturating_sub(linked.len())
+
+        let dials = match (uses_only_links, is_one_of_many) {
+            (true, _) => 0,
+            (false, true) => usize::from(linked.len() < ASK_LINKS_MIN),
+            (false, false) => ASK_LINKS_MIN.saturating_sub(linked.len()),
         };
         // If it never answered, a policy may block most paths, and any one peer can vouch for it.
         let uses_all_helpers = |target: &Target| {
-            !target.has_answered || (ASK_ALL_FROM..=ASK_ALL_MISSES).contains(&target.misses)
+            !target.has_answered
+                || (!is_one_of_many && (ASK_ALL_FROM..=ASK_ALL_MISSES).contains(&target.misses))
         };
         if let Some(target) = self
             .targets
@@ -74,6 +118,7 @@ impl Prober {
             .filter(|target| !uses_all_helpers(target))
         {
             linked.shuffle(&mut rt.rng);
+            linked.sort_by_key(|&peer| !target.was_reached_by(peer));
             linked.truncate(ASK_LINKS_MIN);
             linked.retain(|&peer| !target.is_missed_by(peer, now));
         }
@@ -92,7 +137,7 @@ impl Prober {
             target.request_count = linked.len();
             target.reply_count = 0;
         }
-        let wait = self.health.scale(PROBE_TIMEOUT) + ASK_GRACE;
+        let wait = self.health.scale(PROBE_TIMEOUT) + ASK_GRACE + rt.timers.patience();
         rt.timers.set(Timer::IndirectTimeout(subject), now + wait);
         for peer in linked {
             self.send_request(peer, subject, silent, rt);
@@ -270,7 +315,8 @@ impl Prober {
         }
         // In a mesh of two, no other peer could have sent a packet.
         let can_detect_isolation = self.switches.local_health && table.mesh_size() > 2;
-        let cut_off = self.received_at <= first + PROBE_TIMEOUT;
+        // After an outage of its own, a member first gives every subject one more probe.
+        let cut_off = self.received_at <= first + PROBE_TIMEOUT || now < self.recovering_until;
         if can_detect_isolation && (cut_off || self.misses_most_alone(now, suspicions)) {
             rt.stats.misses_withheld += 1;
             return None;

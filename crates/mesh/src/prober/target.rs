@@ -40,6 +40,8 @@ pub(super) struct Target {
     /// The number of consecutive missed probes.
     pub(super) misses: u32,
     missed_at: Moment,
+    /// When a miss last led to indirect probes.
+    pub(super) escalated_at: Option<Moment>,
     /// The number of probes missed before the first answer.
     pub(super) initial_misses: u32,
     /// When another observer last reached the peer.
@@ -130,6 +132,7 @@ impl Target {
             first_unanswered: None,
             misses: 0,
             missed_at: now,
+            escalated_at: None,
             initial_misses: 0,
             vouched_at: None,
             requesters: Vec::new(),
@@ -189,7 +192,10 @@ impl Target {
         } else {
             PROBE_TIMEOUT
         };
-        timers.set(Timer::Timeout(peer), now + health.scale(timeout));
+        timers.set(
+            Timer::Timeout(peer),
+            now + health.scale(timeout) + timers.patience(),
+        );
     }
 
     /// Returns the time since the first missed probe was sent.
@@ -234,6 +240,7 @@ impl Target {
         self.first_unanswered = None;
         self.misses = 0;
         self.reported_misses = 0;
+        self.escalated_at = None;
         self.pending_helpers.clear();
         self.request_count = 0;
         self.requested_at = None;
@@ -279,6 +286,13 @@ impl Target {
     pub(super) fn is_missed_by(&self, observer: MemberKey, now: Moment) -> bool {
         let report = self.reports.get(&observer);
         report.is_some_and(|&(reached, at)| !reached && now.since(at) < REPORT_FRESH / 2)
+    }
+
+    /// Returns whether this observer's latest report was that it reached the peer.
+    pub(super) fn was_reached_by(&self, observer: MemberKey) -> bool {
+        self.reports
+            .get(&observer)
+            .is_some_and(|&(reached, _)| reached)
     }
 
     /// Returns whether other observers reached the peer recently, and no more of them failed to. A

@@ -208,6 +208,18 @@ impl Aggregator {
         }
     }
 
+    /// Like [`swimlet_verdict::Judge::set_leader_host`], for the holder in the election's Lease: an
+    /// aggregator's name, an underscore and a suffix.
+    pub fn set_lease_holder(&mut self, holder: &str) {
+        let name = holder.rsplit_once('_').map(|(name, _)| name);
+        let leader = self
+            .aggregators
+            .values()
+            .find(|known| Some(known.record.name.as_str()) == name);
+        self.judge
+            .set_leader_host(leader.and_then(|known| known.host.clone()));
+    }
+
     /// The names of the aggregators on these hosts, including those that the mesh declared down.
     pub(super) fn aggregators_on(&self, hosts: &[NodeName]) -> Vec<String> {
         let is_on_hosts =

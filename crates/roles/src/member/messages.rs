@@ -179,7 +179,7 @@ pub enum Event {
 /// The member's counters, in addition to [`swimlet_mesh::Stats`] and [`crate::verifier::Stats`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// Frames dropped because too many were waiting for a link.
+    /// Frames dropped because too many were waiting for a link, or for their turn to dial.
     pub unsent_dropped: u64,
     /// Outputs dropped because the queue was full.
     pub outputs_dropped: u64,
@@ -189,8 +189,8 @@ pub struct Stats {
 }
 
 impl Event {
-    /// Returns whether this is a failure report. Observers repeat those every second, so dropping
-    /// one costs only that second.
+    /// Returns whether this is a failure report. Observers repeat those, so dropping one costs only
+    /// time.
     #[must_use]
     pub const fn is_repeated(&self) -> bool {
         matches!(self, Self::Mesh(MeshEvent::Claim(claim)) if matches!(claim.finding, Finding::Missed { .. }))

@@ -74,6 +74,15 @@ const fn is_read(operation: &Operation) -> bool {
 }
 
 impl KubeClient {
+    /// Whether the real client would have heartbeat requests in its queue.
+    pub(crate) fn has_request_backlog(&self) -> bool {
+        let requests = self
+            .calls
+            .values()
+            .filter(|in_flight| in_flight.call.pool() == Pool::Heartbeats);
+        requests.count() > swimlet_cluster::heartbeats::REQUESTS_AT_ONCE
+    }
+
     /// Starts a call and returns its ID.
     pub(super) fn call(
         &mut self,

@@ -101,3 +101,13 @@ impl Elector {
         self.election.handle(sent, now, action, seen);
     }
 }
+
+impl super::KubeClient {
+    /// The holder of the election's Lease as of the last read; empty if there is none.
+    pub(crate) fn lease_holder(&self) -> &str {
+        self.elector
+            .election
+            .record()
+            .map_or("", |record| &record.holder)
+    }
+}

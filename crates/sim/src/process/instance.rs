@@ -241,9 +241,10 @@ impl Instance {
         if self.member.next_wake() <= now {
             self.member.handle(now, Input::Wake);
         }
-        if let Some(aggregator) = self.aggregator()
+        if let Some((aggregator, client)) = self.aggregator.as_deref_mut()
             && aggregator.next_wake() <= now
         {
+            aggregator.set_lease_holder(client.lease_holder());
             aggregator.handle(now, aggregator::Input::Wake);
         }
         if let Some(checks) = &mut self.checks
@@ -315,6 +316,9 @@ impl Instance {
             if let Some(node) = node {
                 self.copy_policy(io, &node);
             }
+        }
+        if let Some((aggregator, client)) = self.aggregator.as_deref_mut() {
+            aggregator.set_request_backlog(client.has_request_backlog());
         }
         while let Some((aggregator, client)) = self.aggregator.as_deref_mut()
             && let Some(node) = client.take_failed_node_request()

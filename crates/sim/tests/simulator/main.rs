@@ -15,6 +15,7 @@ mod guards;
 mod invariants;
 mod leases_off;
 mod measure;
+mod overload;
 mod pods;
 mod scenario;
 mod settings;

@@ -134,3 +134,24 @@ fn a_sample_speaks_only_for_an_unasked_node_whose_whole_group_is_silent() {
         ],
     );
 }
+
+#[test]
+fn behind_a_backlog_a_sample_speaks_only_after_a_whole_burst() {
+    let burst = u64::from(REQUEST_BURST);
+    for (asked, speaks) in [(burst - 1, false), (burst, true)] {
+        let (mut echoes, mut nodes) = (EchoHealth::default(), Nodes::default());
+        let mut suspects: Vec<_> = (0..=asked).map(node).collect();
+        for (index, suspect) in suspects.iter_mut().enumerate() {
+            suspect.add_pod();
+            suspect.miss(90);
+            if index > 0 {
+                suspect.ask(91);
+            }
+            nodes.insert(suspect.clone());
+        }
+        echoes.take_samples(at(100), &nodes);
+        assert!(echoes.sample_unanswered(&suspects[0]).is_some());
+        echoes.await_burst(&nodes);
+        assert_eq!(echoes.sample_unanswered(&suspects[0]).is_some(), speaks);
+    }
+}

@@ -8,8 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swimlet_protocol::{MemberKey, Moment, Zone};
 
 use crate::constants::{
-    ASK_AFTER, BEGAN_CONFIRMED_BY, CO_OBSERVERS_COUNT_ABOVE, ROUNDS_MIN, UNVERIFIABLE_AFTER,
-    WITNESSES_MIN,
+    ASK_AFTER, BEGAN_CONFIRMED_BY, ROUNDS_MIN, UNVERIFIABLE_AFTER, WITNESSES_MIN,
 };
 use crate::state::{CutOff, Node};
 use crate::suspicion::{Findings, Round, Suspicion};
@@ -192,22 +191,31 @@ impl View<'_> {
     pub(crate) fn silence_began(&self, node: &Node) -> Option<Moment> {
         let case = node.case.as_ref()?;
         let earliest = node.earliest_silence_start().max(self.running_since);
-        let mut hosts: BTreeMap<Host, Moment> = BTreeMap::new();
+        // Each tick asks this several times for every case, so it neither copies nor compares names.
+        let mut accusations = Vec::new();
         for (accuser, since) in case.accusers() {
-            let Some(host) = self.world.accusing_host(accuser, node) else {
-                continue;
+            let agent = self.world.nodes.by_key(accuser);
+            let host = match agent {
+                Some(agent) if !agent.can_accuse(node) => continue,
+                Some(agent) => Ok(agent.seen.key),
+                None => match self.world.accusing_host(accuser, node) {
+                    Some(unlisted) => self
+                        .world
+                        .host_node(accuser)
+                        .map(|host| host.seen.key)
+                        .ok_or(unlisted),
+                    None => continue,
+                },
             };
             // Probes that failed while the accuser itself was unreachable are no evidence.
-            let accuser = self.world.nodes.by_key(accuser);
-            let heard_since = accuser.and_then(|accuser| accuser.contact.heard_since());
-            let since = heard_since.at_least(since.max(earliest));
-            let known = hosts.entry(host).or_insert(since);
-            *known = since.min(*known);
+            let heard_since = agent.and_then(|agent| agent.contact.heard_since());
+            accusations.push((heard_since.at_least(since.max(earliest)), host));
         }
-        let mut since: Vec<Moment> = hosts.into_values().collect();
-        since.sort_unstable();
-        let confirmed_by = self.switches.hosts_needed(BEGAN_CONFIRMED_BY);
-        since.get(confirmed_by - 1).copied()
+        for _ in 1..self.switches.hosts_needed(BEGAN_CONFIRMED_BY) {
+            let (_, first) = accusations.iter().min()?.clone();
+            accusations.retain(|(_, host)| *host != first);
+        }
+        accusations.into_iter().map(|(since, _)| since).min()
     }
 
     /// Since when peers have missed the host. A case that the first verifiers close never counts.
@@ -237,11 +245,6 @@ impl View<'_> {
         for round in current_rounds(node) {
             let needed = self.witnesses_needed_in(node, round);
             count(self.votes(node, round, Findings::is_silence), needed);
-        }
-        if self.census.open > CO_OBSERVERS_COUNT_ABOVE {
-            // Count only the observers' own probes: their answers as verifiers are in the rounds.
-            let observers = self.hosts(node, case.claimants(node.earliest_silence_start()));
-            full = full.saturating_add(u32::from(observers.len() >= self.witnesses_needed(node)));
         }
         (full, latest)
     }

@@ -147,12 +147,7 @@ impl Judge {
         if aggregator {
             return self.on_aggregator(key, change, host);
         }
-        if change == MemberChange::Joined && self.census.open > 0 {
-            // The new member may be the only observer that reaches a suspect.
-            for node in self.world.nodes.values_mut() {
-                node.observers.is_stale |= node.case.is_some();
-            }
-        }
+        self.has_new_members |= change == MemberChange::Joined && self.census.open > 0;
         let heard_at = heard_age.map(|age| self.now.before(age));
         let Some(slot) = self.world.nodes.slot_by_key(key) else {
             return self.on_unlisted(key, change, heard_at);
@@ -253,7 +248,10 @@ impl Judge {
         health: u8,
         answers: &[AnswerSeen],
     ) {
-        let Some(request) = self.rounds.complete(round, verifier, &mut self.world.nodes) else {
+        let Some(request) = self
+            .rounds
+            .complete(self.now, round, verifier, &mut self.world.nodes)
+        else {
             return;
         };
         for answer in answers.iter().take(SUBJECTS_MAX) {

@@ -6,8 +6,9 @@ use swimlet_protocol::{Moment, Zone};
 
 use super::Judge;
 use crate::constants::{
-    ASK_UNHEARD_AFTER, CONTROL_BURST, DIRECT_CHECK_INTERVAL, ECHO_WITHIN, FAST_ROUNDS_FOR,
-    FEW_CASES_MAX, HEARD_WITHIN, SEVERAL, TICK_IDLE, TICK_OPEN,
+    ASK_UNHEARD_AFTER, CONTROL_BURST, CROWDED_ABOVE, DIRECT_CHECK_INTERVAL, ECHO_WITHIN,
+    FAST_ROUNDS_FOR, FEW_CASES_MAX, HEARD_WITHIN, SEVERAL, TICK_CROWDED, TICK_IDLE, TICK_MIN,
+    TICK_OPEN,
 };
 use crate::nodes::Slot;
 use crate::output::{Notice, Output};
@@ -34,18 +35,28 @@ impl Judge {
         self.take_census();
         self.update_doubts();
         self.verify();
-        self.request_heartbeats();
+        let is_backed_up = self.request_heartbeats();
         let due = self.nodes_to_evaluate(sweeps);
         for slot in &due {
             self.evaluate(*slot);
         }
         self.report_changes();
-        let next = if due.is_empty() {
+        let next = if is_backed_up {
+            self.now + TICK_OPEN
+        } else if due.is_empty() {
             self.now + TICK_IDLE
         } else {
             next_deadline(&self.view())
         };
         self.scheduler.end_tick(next, self.census.open);
+        if self.census.open > CROWDED_ABOVE {
+            // Only a tick starts Lease reads, and a single crash must not wait for older cases.
+            let is_awaited =
+                self.leases.are_at_limit() || (1..=CROWDED_ABOVE).contains(&self.census.undecided);
+            let gap = if is_awaited { TICK_MIN } else { TICK_CROWDED };
+            let gap = (gap * self.rounds.pace.slowdown()).min(TICK_CROWDED * 2);
+            self.scheduler.postpone(self.now + gap);
+        }
     }
 
     /// The work that is done once per second.
@@ -187,8 +198,21 @@ impl Judge {
         let (now, leader) = (self.now, self.leadership.is_leader());
         self.takeover
             .flag_hosts(now, self.config.me, leader, &mut self.world);
+        if std::mem::take(&mut self.has_new_members) {
+            // A new member may be the only observer that reaches a suspect.
+            for node in self.world.nodes.values_mut() {
+                node.observers.is_stale |= node.case.is_some();
+            }
+        }
         self.rounds.expire(now);
+        self.rounds.pace.adjust(now);
         if (leader && self.census.open > 0) || self.takeover.has_suspects() {
+            if self.census.open > CROWDED_ABOVE {
+                self.world
+                    .nodes
+                    .values_mut()
+                    .for_each(|node| node.review_rounds(now));
+            }
             let plan = self.rounds.plan(&self.view());
             self.rounds
                 .start(now, &plan, &mut self.world.nodes, &mut self.outbox);
@@ -202,8 +226,10 @@ impl Judge {
     }
 
     /// Updates how far missing echoes can be trusted, and sends the heartbeat requests that are due.
-    fn request_heartbeats(&mut self) {
+    /// Returns whether some must wait for the Kubernetes client.
+    fn request_heartbeats(&mut self) -> bool {
         let now = self.now;
+        let mut is_backed_up = false;
         self.echoes.expire(now);
         self.requester
             .check_controls(now, &self.world.nodes, &mut self.echoes);
@@ -218,7 +244,10 @@ impl Judge {
                     break;
                 }
             }
-            for suspect in requester::suspects(&self.view()) {
+            let suspects = requester::suspects(&self.view());
+            let room = self.requester.room(&self.view());
+            is_backed_up = suspects.len() > room;
+            for suspect in suspects.into_iter().take(room) {
                 let node = &mut self.world.nodes[suspect];
                 if !self.requester.ask(now, node, &mut self.outbox) {
                     break;
@@ -227,6 +256,10 @@ impl Judge {
             self.request_through_nodes();
         }
         self.echoes.take_samples(now, &self.world.nodes);
+        if is_backed_up {
+            self.echoes.await_burst(&self.world.nodes);
+        }
+        is_backed_up
     }
 
     /// The nodes whose verdict may change. Their order rotates, so that the limited Lease reads do

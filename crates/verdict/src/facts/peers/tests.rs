@@ -1,5 +1,6 @@
 use super::*;
 use crate::AnswerSeen;
+use crate::constants::{ANSWER_WITHIN, ROUND_SLACK};
 use crate::facts::tests::Scene;
 use crate::tests::{
     HANG, NO_PATH, ONLY_AGENT, ONLY_PORT, REFUSAL, SILENCE, TLS, at, each_causes, each_prevents,
@@ -109,16 +110,27 @@ fn an_incomplete_round_does_not_hide_the_witnesses_of_a_full_one() {
 }
 
 #[test]
-fn observers_replace_a_round_only_in_a_mass_failure() {
+fn observers_replace_no_round_even_in_a_mass_failure() {
     let mut scene = Scene::new(|node| node.verify(96, &[SILENCE; 3]));
     for observer in (1..=3).map(MemberKey) {
         scene.node.open_case(at(96)).claim(observer, at(95));
     }
+    scene.census.open = 1_000;
     each_causes(
         &scene,
         is_witnessed,
-        &[|scene| scene.census.open = CO_OBSERVERS_COUNT_ABOVE + 1],
+        &[|scene| scene.node.verify(97, &[SILENCE; 3])],
     );
+}
+
+#[test]
+fn rounds_expire_when_the_next_one_is_long_overdue() {
+    let mut scene = verified(&[SILENCE; 3]);
+    let due = scene.node.open_case(at(96)).next_round_at();
+    scene.node.review_rounds(due + ANSWER_WITHIN);
+    assert!(scene.facts().peers.is_witnessed);
+    scene.node.review_rounds(due + ANSWER_WITHIN + ROUND_SLACK);
+    assert!(!scene.facts().peers.is_witnessed);
 }
 
 #[test]
