@@ -15,7 +15,7 @@
 //! | [`Name::Obedient`] | a pause, a hold and observe mode stop marks; one beyond a pool's limit waits for a silent kubelet |
 //! | [`Name::Delayed`] | a Node is not marked before its delay or the wait for a database has passed, unless it is proven off |
 //! | [`Name::Newest`] | a member table entry does not stay rolled back to an older version |
-//! | [`Name::Healed`] | after faults end, every live member sees every other |
+//! | [`Name::Healed`] | after faults end, every live member sees every other, and traffic returns to its idle rate |
 //! | [`Name::Recovered`] | after faults end, an aggregator leads and considers healthy nodes alive |
 //! | [`Name::Bounded`] | no member table has more entries than there are member names |
 
@@ -24,6 +24,7 @@ mod mesh;
 mod recovered;
 mod rules;
 mod settings;
+mod traffic;
 
 use std::fmt;
 use std::time::Duration;
@@ -60,7 +61,8 @@ pub enum Name {
     Obedient,
     /// No member table entry stays rolled back to an older version for [`NEWEST_WITHIN`].
     Newest,
-    /// After [`HEALED_WITHIN`] without a disturbance, every live member sees every other.
+    /// After [`HEALED_WITHIN`] without a disturbance, every live member sees every other. A minute after
+    /// the last fault has ended, traffic is below twice its idle rate.
     Healed,
     /// After [`RECOVERED_WITHIN`] without a disturbance, an aggregator leads and considers every
     /// healthy node alive.
@@ -201,6 +203,11 @@ pub trait Facts {
     fn has_pending_pods(&self, _node: NodeId) -> bool {
         false
     }
+
+    /// Returns the datagrams that all members have sent.
+    fn datagrams_sent(&self) -> u64 {
+        0
+    }
     /// Returns whether a firewall may answer a check of the node's kubelet port in its place.
     fn rejects_checks_of(&self, _node: NodeId) -> bool {
         false
@@ -328,6 +335,7 @@ impl Invariants {
                 Box::new(marks::Obedient::default()),
                 Box::new(marks::Delayed::new(settings.clone())),
                 Box::new(settings::Pools::new(settings.clone())),
+                Box::new(traffic::IdleTraffic::new(settings.clone())),
                 Box::new(settings::ProofEndsDelay::new(settings)),
                 Box::new(mesh::Newest::default()),
                 Box::new(mesh::Healed::default()),

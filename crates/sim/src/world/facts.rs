@@ -154,6 +154,10 @@ impl Facts for World {
         self.ready(node).is_some_and(|ready| ready.ours) && self.api.workloads.ready(node) > 0
     }
 
+    fn datagrams_sent(&self) -> u64 {
+        self.counters().datagrams_sent
+    }
+
     fn rejects_checks_of(&self, node: NodeId) -> bool {
         self.env.net.rejects_checks_of(node)
     }

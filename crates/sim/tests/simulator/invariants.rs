@@ -51,6 +51,7 @@ struct FakeRun {
     has_aggregator: bool,
     pod_patches: Vec<(Moment, NodeId)>,
     has_pending_pods: bool,
+    datagrams: u64,
 }
 
 impl Default for FakeRun {
@@ -74,6 +75,7 @@ impl Default for FakeRun {
             has_aggregator: true,
             pod_patches: Vec::new(),
             has_pending_pods: false,
+            datagrams: 0,
         }
     }
 }
@@ -85,6 +87,10 @@ impl Facts for FakeRun {
 
     fn topology(&self) -> &Topology {
         &self.topology
+    }
+
+    fn datagrams_sent(&self) -> u64 {
+        self.datagrams
     }
 
     fn loss(&self) -> Ppm {
@@ -524,4 +530,24 @@ fn an_echo_before_an_api_server_crashes_protects_a_deaf_node_only_if_a_suspect_s
     };
     assert!(is_wrong(CUT_OFF));
     assert!(!is_wrong(HEALTHY));
+}
+
+#[test]
+fn traffic_above_twice_the_idle_rate_after_the_quiet_period_violates_healed() {
+    for (rate, expected) in [(12, None), (13, Some(Name::Healed))] {
+        let mut invariants = Invariants::all();
+        for second in 0..100 {
+            let facts = FakeRun {
+                now: at(second),
+                datagrams: rate * second,
+                ..FakeRun::default()
+            };
+            invariants.look(&facts);
+        }
+        let first = invariants.violations().first();
+        assert_eq!(
+            first.map(|violation| (violation.name, violation.at)),
+            expected.map(|name| (name, at(90)))
+        );
+    }
 }
