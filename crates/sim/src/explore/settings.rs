@@ -1,4 +1,7 @@
-//! Adds random pools, database pods, a fencer and obstacles to heartbeat requests to a seed's schedule.
+//! Adds random pools, database pods, a fencer, obstacles to heartbeat requests and starved aggregators to
+//! a seed's schedule.
+
+use std::num::NonZeroU32;
 
 use super::generate::{Rng, generate};
 use crate::scenario::{Feature, Pool, Scenario, ScenarioFile, Setting};
@@ -35,6 +38,13 @@ pub fn generate_file(seed: u64) -> ScenarioFile {
     for feature in features {
         file.settings
             .push(setting(&mut rng, &file.scenario, feature));
+    }
+    if rng.one_in(2) {
+        // About the chart's request for each node, or twice that.
+        let millicores = 10.max(file.scenario.topology.nodes / 4) * rng.pick(&[1, 2]);
+        let limit =
+            NonZeroU32::new(millicores).map(|millicores| Feature::AggregatorCpu { millicores });
+        file.settings.extend(limit.map(Setting::new));
     }
     file
 }

@@ -56,7 +56,7 @@ fn random_settings_keep_the_faults_round_trip_and_cover_every_feature() {
             }
         }
     }
-    assert_eq!(kinds.len(), 7);
+    assert_eq!(kinds.len(), 8);
 }
 
 #[test]
