@@ -201,7 +201,7 @@ spec:
             periodSeconds: 5
           resources:
             requests:
-              cpu: 50m
+              cpu: 200m
               memory: 64Mi
             limits:
               memory: 512Mi

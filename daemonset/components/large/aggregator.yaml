@@ -1,5 +1,5 @@
 # Each aggregator is connected to a third of the agents, or to all of them if it is the last one; see docs/scale.md.
-# When a zone fails, it opens about a thousand connections at once, at up to 1 ms of CPU time each.
+# When a zone fails, it opens thousands of connections, at up to 1 ms of CPU time each.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -12,7 +12,7 @@ spec:
         - name: swimlet
           resources:
             requests:
-              cpu: 500m
+              cpu: "1"
               memory: 512Mi
             limits:
               memory: 2Gi

@@ -10,7 +10,7 @@ spec:
         - name: swimlet
           resources:
             requests:
-              cpu: 10m
+              cpu: 25m
               memory: 32Mi
             limits:
               memory: 128Mi
