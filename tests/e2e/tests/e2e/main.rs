@@ -118,7 +118,7 @@ const STAGES: &[Stage] = stages! {
         "full_fencing_by_a_fence_agent": fencing::fence_agent,
         "full_fencing_ignores_a_wrong_device_and_an_old_shutdown_taint": fencing::false_proof,
         "fencing_is_confined_by_validation_and_admission": fencing::admission,
-        "repair_a_node_with_a_dead_kubelet_is_power_cycled": repair::dead_kubelet,
+        "full_repair_a_node_with_a_dead_kubelet_is_power_cycled": repair::dead_kubelet,
         "full_fencing_without_a_bmc_needs_an_operator": fencing::operator,
     }
     World::start(Setup::new(5, 1), Mode::Observe) => {
@@ -134,7 +134,7 @@ const STAGES: &[Stage] = stages! {
         "full_the_kubelet_brings_it_back_and_a_second_death_is_written_again": deaths::recovery_and_second_death,
         "kubectl_swimlet_tells_why_a_node_was_written": ask::a_person_asks,
         "full_scenario_13_an_agent_restarts_or_dies_alone": quiet::agent_restart,
-        "scenario_31_agent_and_kubelet_restart_together": quiet::both_restart,
+        "full_scenario_31_agent_and_kubelet_restart_together": quiet::both_restart,
         "full_scenario_21_the_leader_is_killed_and_a_death_is_still_written_once": deaths::leader_killed,
         "the_leaders_node_fails": deaths::leaders_node_fails,
         "full_a_node_dies_while_all_aggregators_restart": deaths::aggregators_restarted,
@@ -252,9 +252,9 @@ const STAGES: &[Stage] = stages! {
         "full_chart_other_ports_and_tolerations_work": chart::other_ports_and_tolerations,
     }
     install::without_dns() => {
-        "install_a_request_on_a_tainted_node_is_echoed_and_evicts_nothing": install::tainted_node,
-        "install_force_replace_keeps_the_ca": install::force_replace,
-        "install_without_dns_a_crash_is_marked": install::crash,
+        "full_install_a_request_on_a_tainted_node_is_echoed_and_evicts_nothing": install::tainted_node,
+        "full_install_force_replace_keeps_the_ca": install::force_replace,
+        "full_install_without_dns_a_crash_is_marked": install::crash,
     }
     enforcing(4, 1) => {
         "full_doctor_cures_a_replaced_signing_key": install::replaced_signing_key,

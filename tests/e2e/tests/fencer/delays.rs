@@ -74,6 +74,7 @@ async fn proof_ends_only_as_many_delays_as_the_budget_allows_also_after_a_takeov
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes over a minute; .ci/full runs it"]
 async fn neither_a_cordon_during_the_delay_nor_a_drain_condition_keeps_pods_down() {
     let names = ["early", "late", "drained-on", "drained-off"].map(str::to_owned);
     let lab = Lab::start(names.clone().map(|name| (name, Script::new())).into()).await;

@@ -15,6 +15,7 @@ const STOPPED: [&str; 2] = ["first", "second"];
 const AZURE: &str = "azure";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes over a minute; .ci/full runs it"]
 async fn instances_that_stop_together_are_released_whoever_marked_them() {
     let names = STOPPED.into_iter().chain([AZURE]);
     let lab = Lab::start(

@@ -71,6 +71,7 @@ async fn do_routine_work(lab: &Lab) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes over a minute; .ci/full runs it"]
 async fn a_node_that_left_on_purpose_is_neither_cut_early_nor_powered_on() {
     let names = WAITING.into_iter().chain(EMPTY).chain(OFF).chain([HUNG]);
     let lab = Lab::start(names.map(|it| (it.to_owned(), Script::new())).collect()).await;

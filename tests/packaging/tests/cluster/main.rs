@@ -69,6 +69,7 @@ async fn run_helm(cluster: &ControlPlane, command: &str, arguments: &[&str]) -> 
 }
 
 #[tokio::test]
+#[ignore = "takes over a minute; .ci/full runs it"]
 async fn the_api_server_takes_every_installation() {
     apply_in_turn(&OVERLAYS).await;
 }

@@ -48,6 +48,7 @@ async fn is_pinned(cluster: &ControlPlane, values: Value) -> bool {
 
 /// Requiring nodes that cannot take them would leave aggregators Pending.
 #[tokio::test]
+#[ignore = "takes over a minute; .ci/full runs it"]
 async fn aggregators_are_pinned_only_to_a_control_plane_that_can_run_them() {
     let cluster = &ControlPlane::start(Options::machine()).await.unwrap();
     let taint = |key: &str| json!([{ "key": key, "effect": "NoSchedule" }]);
