@@ -69,7 +69,9 @@ pub(super) async fn run(config: &ClientConfig) -> ExitCode {
         health: worst(&checks),
         checks,
     };
-    super::print(config.output, &findings, || page(&findings));
+    super::print(config.output, &config.namespace, &findings, || {
+        page(&findings)
+    });
     ExitCode::from(match findings.health {
         Health::Ok => 0,
         Health::Unknown | Health::Warning => 1,

@@ -81,8 +81,8 @@ pub(crate) async fn run(cluster: &Cluster, options: Options, output: Output) -> 
 
 async fn drill(cluster: &Cluster, options: &Options, output: Output) -> Result<ExitCode> {
     let show = |page: Page| match output {
-        Output::Text => page.print(),
-        Output::Json => page.print_to_stderr(),
+        Output::Text => page.in_namespace(&cluster.namespace).print(),
+        Output::Json => page.in_namespace(&cluster.namespace).print_to_stderr(),
     };
     let plan = Plan::make(cluster, options).await?;
     let mut page = plan.expected.page();
@@ -101,7 +101,7 @@ async fn drill(cluster: &Cluster, options: &Options, output: Output) -> Result<E
         let slow = causes::of(&timeline, plan.is_control_plane);
         let report = json!({ "node": options.node, "expected": plan.expected, "result": ending,
             "timeline": timeline, "slow": slow, "left_out": left_out });
-        crate::print(output, &report, || causes::page(&slow));
+        crate::print(output, &cluster.namespace, &report, || causes::page(&slow));
         ExitCode::from(u8::from(ending != Ending::Complete))
     });
     let removed = tokio::select! {

@@ -78,7 +78,9 @@ pub(super) async fn run(cluster: &Cluster, node: &str, output: Output) -> anyhow
         .parse()
         .with_context(|| format!("invalid Node name {:?}", sanitize(node)))?;
     let explanation = gather(cluster, name.as_str()).await;
-    super::print(output, &explanation, || page(&explanation));
+    super::print(output, &cluster.namespace, &explanation, || {
+        page(&explanation)
+    });
     let known = explanation
         .report
         .as_ref()

@@ -151,7 +151,7 @@ pub(super) async fn run(
         tokio::time::sleep(POLL_INTERVAL).await;
         (_, status) = read(cluster, &api, &node).await?;
     }
-    super::print(output, &status, || page(&node, &status));
+    super::print(output, &cluster.namespace, &status, || page(&node, &status));
     Ok(if request.is_done(status.phase) {
         ExitCode::SUCCESS
     } else {

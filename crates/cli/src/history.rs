@@ -88,7 +88,7 @@ pub(super) async fn run(
 ) -> anyhow::Result<ExitCode> {
     let overview = Overview::gather(cluster, &Discovery::run(cluster).await, filter).await;
     let overview = overview.map_err(|why| anyhow::anyhow!(sanitize(&why)))?;
-    super::print(output, &overview, || overview.page());
+    super::print(output, &cluster.namespace, &overview, || overview.page());
     Ok(ExitCode::SUCCESS)
 }
 

@@ -81,7 +81,9 @@ enum Scope {
 
 pub(crate) async fn run(cluster: &Cluster, options: &Options, output: Output) -> Result<ExitCode> {
     let report = options.report(cluster).await?;
-    crate::print(output, &report, || page::of(&report, &options.scope));
+    crate::print(output, &cluster.namespace, &report, || {
+        page::of(&report, &options.scope)
+    });
     Ok(ExitCode::from(u8::from(!report.not_checked.is_empty())))
 }
 

@@ -162,10 +162,10 @@ pub fn pages(json: &[u8]) -> Vec<String> {
     pages.into_iter().map(Page::into_text).collect()
 }
 
-/// Prints `document` as JSON, or `page` as text.
-fn print(output: Output, document: &impl Serialize, page: impl FnOnce() -> Page) {
+/// Prints `document` as JSON, or `page` as text, about the installation in `namespace`.
+fn print(output: Output, namespace: &str, document: &impl Serialize, page: impl FnOnce() -> Page) {
     match output {
-        Output::Text => page().print(),
+        Output::Text => page().in_namespace(namespace).print(),
         // These types have only strings, numbers and string keys, so serializing cannot fail.
         Output::Json => out(&format!(
             "{}\n",

@@ -148,7 +148,7 @@ pub(super) async fn run(
         dry_run: options.dry_run,
         nodes,
     };
-    super::print(output, &report, || page(&report));
+    super::print(output, &cluster.namespace, &report, || page(&report));
     let done = report.nodes.iter().all(|node| node.result == Outcome::Done);
     Ok(ExitCode::from(u8::from(!done)))
 }

@@ -108,7 +108,7 @@ pub(super) async fn run(cluster: &Cluster, output: Output) -> ExitCode {
         overload: Overload::of_leader(cluster, &discovery).await,
         ..Overview::new(discovery, nodes, fences, down)
     };
-    super::print(output, &overview, || page(&overview));
+    super::print(output, &cluster.namespace, &overview, || page(&overview));
     if overview.discovery.best().is_some() {
         ExitCode::SUCCESS
     } else {

@@ -9,6 +9,8 @@ use anstyle::{AnsiColor, Style};
 const WIDTH: usize = 80;
 /// The column at which the text of a labelled row starts.
 const INDENT: usize = 13;
+/// The namespace that a command uses without `-n`.
+const DEFAULT_NAMESPACE: &str = "swimlet-system";
 
 /// The style of a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,6 +96,17 @@ impl Page {
         }
     }
 
+    /// Adds `-n` to each swimlet command that the text quotes in backticks, unless it is the default.
+    pub(super) fn in_namespace(self, namespace: &str) -> Self {
+        let complete = |span: &str| match span.strip_suffix('`') {
+            Some(quoted) if namespace != DEFAULT_NAMESPACE && is_swimlet_command(quoted) => {
+                format!("{quoted} -n {}`", sanitize(namespace))
+            }
+            _ => span.to_owned(),
+        };
+        Self(self.0.split_inclusive('`').map(complete).collect())
+    }
+
     /// Returns the text with its styles, for the fuzz targets.
     #[cfg(feature = "test-hooks")]
     pub(super) fn into_text(self) -> String {
@@ -134,6 +147,13 @@ impl Page {
             let _ = writeln!(self.0, "{style}{line}{style:#}");
         }
     }
+}
+
+/// The command may be wrapped, with styles around each line.
+fn is_swimlet_command(quoted: &str) -> bool {
+    let plain = anstream::adapter::strip_str(quoted).to_string();
+    let words: Vec<&str> = plain.split_whitespace().collect();
+    quoted.starts_with("swimlet") && matches!(words[..], ["swimlet", _] | ["swimlet", _, _])
 }
 
 impl Tone {
@@ -190,6 +210,24 @@ pub(super) fn count(number: u64, what: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn quoted_commands_get_the_namespace_wherever_they_wrap() {
+        let text = "Run `swimlet explain NODE`, not `helm list`; `swimlet` needs `swimlet doctor`.";
+        for padding in 0..WIDTH {
+            let shown = |namespace| {
+                let mut page = Page::default();
+                page.row("", &format!("{}{text}", "x ".repeat(padding)), Tone::Bad);
+                let plain = page.in_namespace(namespace).plain();
+                Vec::from_iter(plain.split_whitespace().skip(padding)).join(" ")
+            };
+            assert_eq!(shown("swimlet-system"), text);
+            assert_eq!(
+                shown("ops"),
+                "Run `swimlet explain NODE -n ops`, not `helm list`; `swimlet` needs `swimlet doctor -n ops`."
+            );
+        }
+    }
 
     /// A Node's condition, an Event or an annotation may contain terminal escape sequences.
     #[test]

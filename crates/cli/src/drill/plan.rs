@@ -56,7 +56,9 @@ impl Plan {
         );
 
         let Some(target) = running_agents(cluster, "=", name).await?.next() else {
-            bail!("no agent of namespace {namespace} runs on {name}; see `swimlet doctor`");
+            bail!(
+                "no agent of namespace {namespace} runs on {name}; see `swimlet doctor -n {namespace}`"
+            );
         };
         let others = running_agents(cluster, "!=", name).await?.filter(|agent| {
             let node = agent.node_name.as_deref().and_then(find);

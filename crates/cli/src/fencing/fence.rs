@@ -108,7 +108,7 @@ pub(super) const fn next_after(reason: Reason) -> Option<&'static str> {
         Reason::BudgetExhausted => "repair or delete a fenced node, or raise maxFenced",
         Reason::ControlPlaneBusy => "repair or delete the fenced control-plane node",
         Reason::QuorumAtRisk => "restore the other control-plane nodes",
-        Reason::CircuitBreaker => "find the cause of the circuit breaker: kubectl swimlet status",
+        Reason::CircuitBreaker => "find the cause of the circuit breaker with `swimlet status`",
         Reason::RepeatLimit => "repair the node, then run: kubectl delete nodefence NODE",
         Reason::NoPolicy | Reason::OverlappingPolicies => {
             "fix the policies' selectors, or run: kubectl swimlet unfence NODE"
