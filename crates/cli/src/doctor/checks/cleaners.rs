@@ -70,7 +70,7 @@ pub(super) fn check(facts: &Facts) -> Option<Check> {
 fn problems(facts: &Facts, cleaners: &Cleaners) -> BTreeMap<String, Vec<String>> {
     let mut problems = BTreeMap::<_, Vec<_>>::new();
     let down = facts.nodes.iter().flatten().filter(|it| !it.ready);
-    let mut handled: BTreeSet<_> = down.map(|it| &it.name).collect();
+    let mut handled: BTreeSet<_> = down.map(|it| &it.name).chain(facts.down_nodes()).collect();
     let status = facts.discovery.best();
     let port = status.and_then(|it| it.settings["cleaner-port"]["value"].as_str());
     let port = port.unwrap_or("10277");

@@ -59,6 +59,21 @@ fn a_cleaner_that_cannot_work_is_named_with_its_cause() {
     });
 }
 
+/// In observe mode, its Node stays Ready for most of a minute.
+#[test]
+fn the_port_is_not_blamed_for_a_cleaner_on_a_silent_host() {
+    let names = |is_down: bool| {
+        let found = findings(|facts| {
+            enabled(|cleaners| cleaners.pods.push(("node-4".to_owned(), PodState::Ready)))(facts);
+            let down = facts.down.get_or_insert_default();
+            down.all.extend(is_down.then(|| "node-4".to_owned()));
+        });
+        Vec::from_iter(found.into_iter().map(|(name, ..)| name))
+    };
+    assert_eq!(names(false), ["connection cleaner"]);
+    assert_eq!(names(true), ["nodes"]);
+}
+
 #[test]
 fn the_port_is_not_blamed_for_a_cleaner_that_may_wait_for_the_ca() {
     let reason = |age_s: i64| {
