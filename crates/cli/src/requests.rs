@@ -12,8 +12,9 @@ pub(super) const UNASKED_SLOW_LEASE_S: u64 = 60;
 pub(super) fn cost_without_requests() -> String {
     format!(
         "Without heartbeat requests through its pod, a node's crash takes up to {UNASKED_S} s to \
-         detect with default Leases, and {UNASKED_SLOW_LEASE_S} s with slow ones. If its Node cannot \
-         carry them either, a live node with a slow Lease and no peers can be marked after 50 s"
+         detect with default Leases (about 31 s if its agent had stopped), and {UNASKED_SLOW_LEASE_S} s \
+         with slow ones. If its Node cannot carry them either, a live node with a slow Lease and \
+         no peers can be marked after 50 s"
     )
 }
 
