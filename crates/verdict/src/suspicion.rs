@@ -79,8 +79,8 @@ pub(crate) struct Check<'a> {
 struct Accuser {
     /// The time of its earliest unanswered probe, as an observer or as a verifier.
     since: Moment,
-    /// The time of its earliest unanswered probe as an observer.
-    claimed_since: Option<Moment>,
+    /// Whether it has reported a failed probe of its own.
+    is_observer: bool,
     /// The sequence number of its latest accusation.
     sequence: u64,
 }
@@ -173,14 +173,13 @@ impl Suspicion {
             .map(|(key, accuser)| (*key, accuser.since))
     }
 
-    /// The accusers whose own probes, not verification requests, began to fail at `earliest` or later.
-    pub(crate) fn claimants(&self, earliest: Moment) -> impl Iterator<Item = MemberKey> + '_ {
-        self.accusers
+    /// The accusers whose own probes fail, and not only those that verification requested.
+    pub(crate) fn claimants(&self) -> impl Iterator<Item = MemberKey> + '_ {
+        let claimants = self
+            .accusers
             .iter()
-            .filter(move |(_, accuser)| {
-                accuser.claimed_since.is_some_and(|since| since >= earliest)
-            })
-            .map(|(key, _)| *key)
+            .filter(|(_, accuser)| accuser.is_observer);
+        claimants.map(|(key, _)| *key)
     }
 
     pub(crate) fn is_accused(&self) -> bool {
@@ -196,11 +195,7 @@ impl Suspicion {
     /// Like [`Self::accuse`], for an observer's own probes.
     pub(crate) fn claim(&mut self, accuser: MemberKey, since: Moment) -> bool {
         let (known, room) = self.note_accuser(accuser, since);
-        known.claimed_since = Some(
-            known
-                .claimed_since
-                .map_or(since, |claimed| claimed.min(since)),
-        );
+        known.is_observer = true;
         room
     }
 
@@ -218,7 +213,7 @@ impl Suspicion {
         let sequence = self.accusations;
         let known = self.accusers.entry(accuser).or_insert(Accuser {
             since,
-            claimed_since: None,
+            is_observer: false,
             sequence,
         });
         known.since = known.since.min(since);
@@ -322,7 +317,7 @@ impl Suspicion {
             .accusers
             .extract_if(.., |_, accuser| accuser.since <= at);
         let was_false = self.confirmed_at.is_none();
-        let claimants = refuted.filter(|(_, accuser)| was_false && accuser.claimed_since.is_some());
+        let claimants = refuted.filter(|(_, accuser)| was_false && accuser.is_observer);
         claimants.map(|(accuser, _)| accuser).collect()
     }
 

@@ -1,6 +1,6 @@
 //! Describes a node's state and evidence, for decisions, the status page and `explain`.
 
-use swimlet_protocol::{MemberKey, Moment, NodeName};
+use swimlet_protocol::{MemberKey, NodeName};
 
 use super::Judge;
 use crate::evidence::{Evidence, Witness};
@@ -136,7 +136,7 @@ impl Judge {
         let Some(case) = &node.case else {
             return Vec::new();
         };
-        let unasked: Vec<MemberKey> = case.claimants(Moment::ORIGIN).collect();
+        let unasked: Vec<MemberKey> = case.claimants().collect();
         let mut accusers: Vec<_> = case
             .accusers()
             .map(|(member, since)| Accusation {
