@@ -185,7 +185,8 @@ impl AntiEntropy {
             .rate_limit
             .take(now, expected * rt.timers.slowdown().pow(2) as usize)
         {
-            differing_members(now, peer, &request.ranges, local, table)
+            let differs = |range: usize| request.ranges.get(range) != Some(&ours[range]);
+            differing_members(now, peer, differs, local, table)
         } else {
             // The peer will see that the digests still differ, and retry.
             rt.stats.syncs_deferred += 1;
@@ -275,15 +276,13 @@ pub(crate) fn parts(members: Vec<SyncMember>) -> Vec<SyncPart> {
 fn differing_members(
     now: Moment,
     peer: MemberKey,
-    theirs: &[u64],
+    range_differs: impl Fn(usize) -> bool,
     local: &Local,
     table: &Table,
 ) -> Vec<SyncMember> {
-    let ours = local.range_digests(table);
-    let differs = |key: MemberKey| theirs.get(range_of(key)) != Some(&ours[range_of(key)]);
     let seconds = |since: Moment| u32::try_from(now.since(since).as_secs()).unwrap_or(u32::MAX);
     let others = table
-        .members_with(|key| key != peer && differs(key))
+        .members_with(|key| key != peer && range_differs(range_of(key)))
         .map(|member| SyncMember {
             record: member.record,
             incarnation: member.incarnation,
