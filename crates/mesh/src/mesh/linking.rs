@@ -203,12 +203,11 @@ impl Mesh {
             if self.key() > peer && self.neighbors.observers().contains(&peer) {
                 at = at.max(since + DIAL_YIELD);
             }
+            // The home carries this member's signs of life, so only its backoff delays that dial.
+            let is_urgent = answered_before || self.home.get() == Some(peer);
             if at > now {
                 self.rt.timers.set_at_latest(Timer::Repair, at);
-            } else if answered_before
-// The home carries this member's signs of life, so only its backoff delays that dial.
-|| self.home.get() == Some(peer) || self.links.take_dial(now, self.prober.health())
-            {
+            } else if is_urgent || self.links.take_dial(now, self.prober.health()) {
                 self.links.dial(now, peer, &self.table, &mut self.rt);
             }
         }
