@@ -14,6 +14,7 @@ use swimlet_roles::Aggregator;
 use swimlet_roles::aggregator::{Config, Input, Output};
 use swimlet_roles::member::{self, Event};
 use swimlet_telemetry::{Clock, catalogue, clock};
+use swimlet_transport::DroppedSignsOfLife;
 use swimlet_verdict::{Decision, Input as JudgeInput, NodeRef, WaitingPods, WriteOutcome};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, sleep_until};
@@ -51,6 +52,7 @@ pub(crate) struct Parts {
     pub(crate) config: Config,
     pub(crate) member: Handle,
     pub(crate) member_events: mpsc::Receiver<Event>,
+    pub(crate) dropped_signs_of_life: DroppedSignsOfLife,
     pub(crate) edge: KubeClientHandle,
     pub(crate) edge_events: mpsc::Receiver<JudgeInput>,
     pub(crate) waiting_pods: watch::Receiver<Arc<WaitingPods>>,
@@ -62,6 +64,7 @@ pub(crate) struct JudgeTask {
     aggregator: Aggregator,
     member: Handle,
     member_events: mpsc::Receiver<Event>,
+    dropped_signs_of_life: DroppedSignsOfLife,
     edge: KubeClientHandle,
     edge_events: mpsc::Receiver<JudgeInput>,
     waiting_pods: watch::Receiver<Arc<WaitingPods>>,
@@ -105,6 +108,7 @@ impl JudgeTask {
             aggregator,
             member: parts.member,
             member_events: parts.member_events,
+            dropped_signs_of_life: parts.dropped_signs_of_life,
             edge: parts.edge,
             edge_events: parts.edge_events,
             waiting_pods: parts.waiting_pods,
@@ -131,6 +135,8 @@ impl JudgeTask {
                 self.copy_policy(&node);
             }
             self.copy_waiting_pods();
+            // Before the outputs, so that a decision that a drop has overtaken is withdrawn at once.
+            self.restart_evidence_after_drops();
             self.drain_outputs();
             self.sync_with_client();
             self.refresh_gauges();
@@ -177,6 +183,19 @@ impl JudgeTask {
             );
             self.feed(Input::Wake);
             sleep(CATCH_UP).await;
+        }
+    }
+
+    fn restart_evidence_after_drops(&mut self) {
+        match self.dropped_signs_of_life.take() {
+            Some(agents) => {
+                for agent in agents {
+                    self.aggregator.restart_evidence(self.clock.now(), agent);
+                }
+            }
+            None => self.feed(Input::Edge(JudgeInput::Suspended {
+                missed: Duration::ZERO,
+            })),
         }
     }
 

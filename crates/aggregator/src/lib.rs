@@ -357,6 +357,7 @@ async fn assemble_with(
         },
         member: member.clone(),
         member_events: started.events,
+        dropped_signs_of_life: started.transport.dropped_signs_of_life().clone(),
         edge: handle.clone(),
         edge_events,
         waiting_pods,

@@ -107,7 +107,7 @@ impl Driver {
         links: EventReceiver,
     ) -> (Self, Handle, mpsc::Receiver<Event>) {
         let (commands, commands_receiver) = mpsc::channel(COMMANDS_MAX);
-        let (outbox, events) = Outbox::new();
+        let (outbox, events) = Outbox::new(transport.dropped_signs_of_life().clone());
         let log = MeshLog::new(setup.record.role);
         let advertised = setup.record.addresses.to_vec();
         let config = swimlet_mesh::Config {
@@ -162,9 +162,6 @@ impl Driver {
         let (mut stop, mut stopped) = (pin!(stop.cancelled()), pin!(transport.stopped()));
         loop {
             self.drain_outputs();
-            if self.transport.take_dropped_sign_of_life() {
-                self.outbox.request_resync();
-            }
             self.outbox.resync(|| self.member.census());
             self.refresh_gauges();
             let wake = self.member.next_wake();

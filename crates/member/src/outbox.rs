@@ -1,9 +1,10 @@
 //! The bounded queue of a member's events, and the resync after an overflow.
 
 use swimlet_mesh::Event as MeshEvent;
-use swimlet_protocol::MemberState;
+use swimlet_protocol::{MemberKey, MemberState};
 use swimlet_roles::member::Event;
 use swimlet_telemetry::catalogue;
+use swimlet_transport::DroppedSignsOfLife;
 use tokio::sync::mpsc;
 
 /// Frames arrive at hundreds a second. With Leases off, proofs add up to 2,000 a second: one from
@@ -16,51 +17,35 @@ const RESERVED: usize = EVENTS_MAX / 4;
 /// The sending end of the queue.
 pub(super) struct Outbox {
     events: mpsc::Sender<Event>,
-    /// Whether an event that is not repeated was dropped since the last snapshot of all members.
+    dropped_signs_of_life: DroppedSignsOfLife,
+    /// Whether a change of the membership was dropped since the last snapshot of all members.
     needs_resync: bool,
 }
 
 impl Outbox {
     /// Returns an outbox and its receiving end.
-    pub(super) fn new() -> (Self, mpsc::Receiver<Event>) {
+    pub(super) fn new(dropped_signs_of_life: DroppedSignsOfLife) -> (Self, mpsc::Receiver<Event>) {
         let (events, receiver) = mpsc::channel(EVENTS_MAX);
-        let needs_resync = false;
-        (
-            Self {
-                events,
-                needs_resync,
-            },
-            receiver,
-        )
+        let outbox = Self {
+            events,
+            dropped_signs_of_life,
+            needs_resync: false,
+        };
+        (outbox, receiver)
     }
 
     /// Queues an event, or drops and counts it if the queue is full.
     pub(super) fn emit(&mut self, event: Event) {
-        // Agents repeat their proofs. A proof must neither displace a response nor cause a resync,
-        // which resets the judge's evidence.
-        let is_proof = matches!(event, Event::Proof { .. } | Event::ProofsRelayed(_));
-        // The judge ignores the mesh's own suspicions.
-        let is_suspicion = matches!(
-            event,
-            Event::Mesh(
-                MeshEvent::Missed { .. }
-                    | MeshEvent::StateChanged {
-                        to: MemberState::Suspect,
-                        ..
-                    }
-            )
-        );
-        let repeated = event.is_repeated() || is_proof || is_suspicion;
-        let has_capacity = !repeated || self.events.capacity() > RESERVED;
-        if !has_capacity || self.events.try_send(event).is_err() {
-            self.needs_resync |= !repeated;
-            metrics::counter!(catalogue::QUEUE_DROPS, "queue" => "member_events").increment(1);
+        let kind = Kind::of(&event);
+        if self.events.capacity() > kind.reserved()
+            && let Ok(permit) = self.events.try_reserve()
+        {
+            permit.send(event);
+            return;
         }
-    }
-
-    /// Records that an input was lost before it could become an event.
-    pub(super) const fn request_resync(&mut self) {
-        self.needs_resync = true;
+        self.dropped_signs_of_life.record(vouches_for(&event));
+        self.needs_resync |= kind == Kind::Membership;
+        metrics::counter!(catalogue::QUEUE_DROPS, "queue" => "member_events").increment(1);
     }
 
     /// After a drop, queues a snapshot of all members once the queue is less than half full.
@@ -71,11 +56,66 @@ impl Outbox {
     }
 }
 
+/// The kinds of events, in the order in which a full queue drops them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    /// Its sender repeats it, or the judge ignores it.
+    Repeated,
+    /// Its loss restarts the evidence against the members that it vouches for.
+    Response,
+    /// Its loss needs a resync, which restarts all evidence.
+    Membership,
+}
+
+impl Kind {
+    fn of(event: &Event) -> Self {
+        match event {
+            _ if event.is_repeated() => Self::Repeated,
+            Event::Proof { .. }
+            | Event::ProofsRelayed(_)
+            | Event::View { .. }
+            | Event::Mesh(
+                MeshEvent::Missed { .. }
+                | MeshEvent::StateChanged {
+                    to: MemberState::Suspect,
+                    ..
+                },
+            ) => Self::Repeated,
+            Event::Heard(_)
+            | Event::Verified { .. }
+            | Event::Mesh(MeshEvent::Claim(_) | MeshEvent::Report(_)) => Self::Response,
+            _ => Self::Membership,
+        }
+    }
+
+    /// The capacity that is kept for the later kinds.
+    const fn reserved(self) -> usize {
+        match self {
+            Self::Repeated => RESERVED,
+            Self::Response => RESERVED / 2,
+            Self::Membership => 0,
+        }
+    }
+}
+
+/// Returns the members that an event shows to be alive.
+fn vouches_for(event: &Event) -> Vec<MemberKey> {
+    match event {
+        Event::Heard(member) | Event::Proof { by: member, .. } => vec![*member],
+        Event::ProofsRelayed(proofs) => proofs.iter().map(|(agent, _)| *agent).collect(),
+        Event::Verified { by, answers } => answers.vouches_for().chain([*by]).collect(),
+        Event::Mesh(MeshEvent::Claim(claim)) => Vec::from_iter(claim.vouches_for()),
+        Event::Mesh(MeshEvent::Report(report)) => vec![report.node],
+        _ => Vec::new(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
-
-    use swimlet_protocol::frame::{Claim, Finding, Proof};
-    use swimlet_protocol::{Generation, MemberKey};
+    use swimlet_protocol::frame::{
+        AgentAnswer, Answer, Claim, Finding, PortAnswer, Proof, Verified,
+    };
+    use swimlet_protocol::{Bounded, Generation};
 
     use super::*;
 
@@ -97,7 +137,7 @@ mod tests {
     /// no resync.
     #[test]
     fn accusations_cannot_use_the_reserved_capacity() {
-        let (mut outbox, mut events) = Outbox::new();
+        let (mut outbox, mut events) = Outbox::new(DroppedSignsOfLife::default());
         for _ in 0..2 * EVENTS_MAX {
             outbox.emit(accusation());
         }
@@ -111,7 +151,7 @@ mod tests {
     /// One second of the largest cluster's proofs fits, and an overflow drops only proofs.
     #[test]
     fn proofs_of_2000_nodes_fit_and_cannot_use_the_reserved_capacity() {
-        let (mut outbox, mut events) = Outbox::new();
+        let (mut outbox, mut events) = Outbox::new(DroppedSignsOfLife::default());
         let (by, proof) = (MemberKey(1), Proof::default());
         for (burst, queued) in [(2_000, 2_000), (20_000, EVENTS_MAX - RESERVED)] {
             (0..burst).for_each(|_| outbox.emit(Event::Proof { by, proof }));
@@ -123,10 +163,46 @@ mod tests {
     }
 
     #[test]
+    fn a_dropped_response_concerns_only_the_members_that_it_shows_alive() {
+        let dropped = DroppedSignsOfLife::default();
+        let (mut outbox, mut events) = Outbox::new(dropped.clone());
+        for _ in 0..EVENTS_MAX {
+            outbox.emit(Event::Heard(MemberKey(9)));
+        }
+        let answer = |(subject, agent, port)| Answer {
+            index: 0,
+            subject: MemberKey(subject),
+            agent,
+            agent_reached_ms: None,
+            port,
+            port_baseline: true,
+        };
+        let found = [
+            (3, AgentAnswer::Silent, PortAnswer::Silent),
+            (4, AgentAnswer::Answers, PortAnswer::Silent),
+            (5, AgentAnswer::Silent, PortAnswer::Refuses),
+            (6, AgentAnswer::Untried, PortAnswer::Untried),
+        ];
+        let answers = Verified {
+            round: 1,
+            health: 0,
+            answers: Bounded::fill(&mut found.into_iter().map(answer)),
+        };
+        let by = MemberKey(1);
+        outbox.emit(Event::Verified { by, answers });
+        outbox.emit(accusation());
+        outbox.emit(Event::Mesh(MeshEvent::Left { key: MemberKey(7) }));
+        assert_eq!(dropped.take(), Some([1, 4, 5, 9].map(MemberKey).into()));
+        while events.try_recv().is_ok() {
+            outbox.resync(|| unreachable!("no change of the membership was dropped"));
+        }
+    }
+
+    #[test]
     fn one_resync_follows_dropped_events_once_the_reader_catches_up() {
-        let (mut outbox, mut events) = Outbox::new();
+        let (mut outbox, mut events) = Outbox::new(DroppedSignsOfLife::default());
         for _ in 0..=EVENTS_MAX {
-            outbox.emit(Event::Heard(MemberKey(2)));
+            outbox.emit(Event::Mesh(MeshEvent::Left { key: MemberKey(2) }));
         }
         outbox.resync(|| unreachable!("the reader has not caught up"));
         while events.len() >= EVENTS_MAX / 2 {

@@ -60,6 +60,23 @@ pub enum Frame {
     Proofs(Bounded<(MemberKey, Proof), REPORTS_MAX>),
 }
 
+impl Frame {
+    /// Returns the members besides the sender whose agent or host this frame shows to be alive.
+    #[must_use]
+    pub fn vouches_for(&self) -> Vec<MemberKey> {
+        match self {
+            Self::ProbeReport(report) if report.outcome == ProbeOutcome::Reached => {
+                vec![report.subject]
+            }
+            Self::Claims(claims) => claims.iter().filter_map(Claim::vouches_for).collect(),
+            Self::Reports(reports) => reports.iter().map(|report| report.node).collect(),
+            Self::Verified(verified) => verified.vouches_for().collect(),
+            Self::Proofs(proofs) => proofs.iter().map(|(agent, _)| *agent).collect(),
+            _ => Vec::new(),
+        }
+    }
+}
+
 /// The membership updates carried in one frame.
 pub type News = Bounded<Update, NEWS_MAX>;
 
@@ -174,6 +191,14 @@ pub struct Claim {
     pub health: u8,
 }
 
+impl Claim {
+    /// Returns the subject if it answered.
+    #[must_use]
+    pub fn vouches_for(&self) -> Option<MemberKey> {
+        (self.finding == Finding::Answered).then_some(self.subject)
+    }
+}
+
 /// The result of an observer's probes of a subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Finding {
@@ -258,6 +283,17 @@ pub struct Verified {
     pub health: u8,
     /// One answer per subject of the request that was tried.
     pub answers: Bounded<Answer, SUBJECTS_MAX>,
+}
+
+impl Verified {
+    /// Returns the subjects whose agent or kubelet port sent a packet.
+    pub fn vouches_for(&self) -> impl Iterator<Item = MemberKey> {
+        let responded = self.answers.iter().filter(|answer| {
+            answer.agent == AgentAnswer::Answers
+                || !matches!(answer.port, PortAnswer::Silent | PortAnswer::Untried)
+        });
+        responded.map(|answer| answer.subject)
+    }
 }
 
 /// A verifier's result for one subject.

@@ -227,6 +227,12 @@ impl Aggregator {
         self.judge.prove_off(now, node, read_at)
     }
 
+    /// Like [`Judge::restart_evidence`]. Drain the outputs afterwards.
+    pub fn restart_evidence(&mut self, now: Moment, agent: MemberKey) {
+        self.detect_pause(now);
+        self.judge.restart_evidence(now, agent);
+    }
+
     fn detect_pause(&mut self, now: Moment) {
         if self.is_late(now) {
             self.stats.pauses += 1;

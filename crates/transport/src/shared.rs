@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
@@ -19,7 +19,7 @@ use crate::credentials::Store;
 use crate::endpoint::BoundEndpoint;
 use crate::event::Event;
 use crate::pool::{Pool, PooledConnection};
-use crate::priority::Priority;
+use crate::priority::{DroppedSignsOfLife, Priority};
 use crate::stats::Counters;
 
 /// Shared by the handle and its tasks.
@@ -55,8 +55,7 @@ pub(crate) struct Shared {
     pub(crate) next_token: AtomicU64,
     /// Whether an aggregator rejected our certificate because its Node was deleted.
     pub(crate) certificate_revoked: AtomicBool,
-    /// Whether the full event queue has dropped a sign of life since the owner last asked.
-    pub(crate) dropped_sign_of_life: AtomicBool,
+    pub(crate) dropped_signs_of_life: DroppedSignsOfLife,
     pub(crate) cancel: CancellationToken,
     pub(crate) tasks: TaskTracker,
 }
@@ -74,11 +73,15 @@ impl Shared {
             _ => Priority::Gossip,
         };
         let has_room = self.events.capacity() > priority.reserved(self.config.events_max);
-        let is_queued = has_room && self.events.try_send(event).is_ok();
-        if !is_queued && priority == Priority::SignOfLife {
-            self.dropped_sign_of_life.store(true, Ordering::Relaxed);
+        if has_room && let Ok(permit) = self.events.try_reserve() {
+            permit.send(event);
+            return true;
         }
-        is_queued
+        if let (Priority::SignOfLife, Event::Frame { from, frame }) = (priority, event) {
+            self.dropped_signs_of_life
+                .record(frame.vouches_for().into_iter().chain([from]));
+        }
+        false
     }
 
     /// Logs a rejected peer, and reports it if the queue has room.

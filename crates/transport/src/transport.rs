@@ -30,6 +30,7 @@ use crate::credentials::{Credentials, CredentialsError, Reloaded, Store, Validit
 use crate::endpoint::{self, BoundEndpoint};
 use crate::event::{DialError, Event, EventReceiver, JoinError, SendError};
 use crate::pool::Pool;
+use crate::priority::DroppedSignsOfLife;
 use crate::revocation::Revocations;
 use crate::shared::Shared;
 use crate::stats::{Counters, Stats};
@@ -281,13 +282,10 @@ impl Transport {
             .swap(false, Ordering::Relaxed)
     }
 
-    /// Returns whether the full event queue has dropped a possible sign of life since the last call.
-    /// Evidence of silence from before that is void.
+    /// Returns the record of the members whose signs of life the full event queue has dropped.
     #[must_use]
-    pub fn take_dropped_sign_of_life(&self) -> bool {
-        self.shared
-            .dropped_sign_of_life
-            .swap(false, Ordering::Relaxed)
+    pub fn dropped_signs_of_life(&self) -> &DroppedSignsOfLife {
+        &self.shared.dropped_signs_of_life
     }
 
     /// Checks the credential files now instead of within [`Config::reload_interval`], and returns
@@ -394,7 +392,7 @@ fn shared(config: Config, store: Store, events: mpsc::Sender<Event>) -> Result<S
         replies: Mutex::new(BTreeMap::new()),
         next_token: AtomicU64::new(1),
         certificate_revoked: AtomicBool::new(false),
-        dropped_sign_of_life: AtomicBool::new(false),
+        dropped_signs_of_life: DroppedSignsOfLife::default(),
         opaque: None,
         cancel: CancellationToken::new(),
         tasks: TaskTracker::new(),

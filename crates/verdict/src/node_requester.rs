@@ -117,7 +117,7 @@ fn is_left_to_sample(view: &View<'_>, node: &Node) -> bool {
 /// Whether the agent pod cannot settle a doubt that began at `since`.
 fn pod_had_its_turn(view: &View<'_>, node: &Node, since: Moment) -> bool {
     let (now, pod) = (view.now, &node.requests);
-    let is_stalled = now.since(view.after_outages(since)) >= SHARED_CAUSE_AFTER;
+    let is_stalled = now.since(view.after_outages(node, since)) >= SHARED_CAUSE_AFTER;
     if !pod.works() {
         true
     } else if pod.is_bound() {

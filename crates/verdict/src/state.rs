@@ -57,6 +57,8 @@ pub(crate) struct Node {
     shutdown_announced_at: Option<Moment>,
     /// When a device last proved that the machine was off.
     proven_off_at: Option<Moment>,
+    /// When its evidence last restarted, because this process may have missed a sign of life.
+    resumed_at: Option<Moment>,
 
     // The judge's earlier results.
     pub(crate) marks: Marks,
@@ -104,6 +106,7 @@ impl Node {
             first_seen_at: now,
             shutdown_announced_at: None,
             proven_off_at: None,
+            resumed_at: None,
             marks: Marks::default(),
             doubted_since: None,
             last: LastVerdict {
@@ -198,6 +201,7 @@ impl Node {
 
     /// Restarts every silence after a process pause, and leaves `missed` out of the time windows.
     pub(crate) fn resume(&mut self, now: Moment, missed: Duration) {
+        self.resumed_at = Some(now);
         self.heartbeats.restart_silence(now, missed);
         if let Some(left_at) = self.contact.left_at() {
             self.contact.leave((left_at + missed).min(now));
@@ -238,6 +242,10 @@ impl Node {
     /// When this object was first seen. No evidence about it is older.
     pub(crate) const fn first_seen_at(&self) -> Moment {
         self.first_seen_at
+    }
+
+    pub(crate) const fn resumed_at(&self) -> Option<Moment> {
+        self.resumed_at
     }
 
     pub(crate) const fn last(&self) -> LastVerdict {

@@ -7,8 +7,10 @@ use crate::breakers::Breakers;
 use crate::echo_health::EchoHealth;
 use crate::leadership::Leadership;
 use crate::mode::Mode;
+use crate::state::Node;
 use crate::suspicion::Suspicion;
 use crate::switches::Switches;
+use crate::time::Happened;
 use crate::world::{Census, World};
 
 /// Everything besides a node's own evidence that its facts depend on.
@@ -46,9 +48,15 @@ impl View<'_> {
         began.max(self.api.listed_at().unwrap_or(self.now))
     }
 
-    /// Moves `since` past this process's last pause and API outage, because no earlier silence
+    /// Since when this process has missed none of the node's signs of life.
+    pub(crate) fn listening_since(&self, node: &Node) -> Moment {
+        node.resumed_at().at_least(self.running_since)
+    }
+
+    /// Moves `since` past the last API outage and [`Self::listening_since`], because no earlier silence
     /// counts.
-    pub(crate) fn after_outages(&self, since: Moment) -> Moment {
-        since.max(self.running_since).max(self.api.working_since())
+    pub(crate) fn after_outages(&self, node: &Node, since: Moment) -> Moment {
+        let since = since.max(self.listening_since(node));
+        since.max(self.api.working_since())
     }
 }

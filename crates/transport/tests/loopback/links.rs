@@ -518,11 +518,16 @@ async fn a_full_event_queue_drops_frames_but_not_link_events() {
         slow.transport.stats().frames_dropped_queue_full > 10
     })
     .await;
-    assert!(!slow.transport.take_dropped_sign_of_life());
+    let dropped = slow.transport.dropped_signs_of_life().clone();
+    assert_eq!(dropped.take(), Some([].into()));
     let gossip = slow.transport.stats().frames_received;
+    let relayed = agent("b").key();
+    let proofs = Frame::Proofs(Bounded::fill(
+        &mut [(relayed, Default::default())].into_iter(),
+    ));
     until("a sign of life is dropped", || {
-        let _ = a.transport.send(slow.key(), &frame(1));
-        slow.transport.take_dropped_sign_of_life()
+        let _ = a.transport.send(slow.key(), &proofs);
+        dropped.take() == Some([a.key(), relayed].into())
     })
     .await;
     assert_eq!((gossip, slow.transport.stats().frames_received), (7, 13));

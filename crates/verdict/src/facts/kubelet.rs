@@ -113,7 +113,7 @@ impl View<'_> {
             first_try_age: age(requests.first_tried()),
             node_try_age: self.node_try_age(node),
             no_heartbeat_for: heartbeats.silent_for(now),
-            no_heartbeat_since: self.after_outages(now.before(heartbeats.silent_for(now))),
+            no_heartbeat_since: self.after_outages(node, now.before(heartbeats.silent_for(now))),
             heartbeats_expire_after: grace.max(heartbeats.two_observed_periods()),
             missed_renewal: heartbeats.renewal_overdue_in(now).is_zero(),
             found_dead: found_dead.map(|(since, until)| self.countable(node, since)..until),
@@ -124,7 +124,7 @@ impl View<'_> {
 
     /// Moves the start of a kubelet's failure past its heartbeats, and past this aggregator's outages.
     pub(super) fn countable(&self, node: &Node, since: Moment) -> Moment {
-        node.after_heartbeats(self.after_outages(since))
+        node.after_heartbeats(self.after_outages(node, since))
     }
 
     fn request_after(&self, node: &Node, lost_at: Moment) -> Request {
@@ -156,7 +156,7 @@ impl View<'_> {
     fn full_wait_ended(&self, node: &Node) -> bool {
         node.pod_request_since().is_some_and(|asked_at| {
             self.doubt(node).is_some_and(|doubt| {
-                let since = self.after_outages(asked_at.max(doubt.since));
+                let since = self.after_outages(node, asked_at.max(doubt.since));
                 self.echoes.worked_for(since) >= self.applicable_wait(node, Wait::Full).duration()
                     && self.echoes.outlasts_slow_echoes(self.now, since)
             })
@@ -167,7 +167,7 @@ impl View<'_> {
     fn short_wait_ended(&self, node: &Node, wait: Wait) -> bool {
         let has_ended = |since, wait: Wait| {
             self.applicable_wait(node, wait) == wait
-                && self.echoes.trusted_for(self.after_outages(since)) >= wait.duration()
+                && self.echoes.trusted_for(self.after_outages(node, since)) >= wait.duration()
                 && self.echoes.outlasts_slow_echoes(self.now, since)
         };
         let since = node.unanswered_since();

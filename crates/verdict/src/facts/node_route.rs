@@ -43,7 +43,7 @@ impl View<'_> {
         let lost_at = self.echoes.api_server_lost_at();
         let lost_at = lost_at.filter(|_| !node.control_plane);
         let resumes_at = lost_at.map(|at| at.min(since + STATUS_LOOP) + STATUS_LOOP);
-        Some(self.after_outages(resumes_at.at_least(since)))
+        Some(self.after_outages(node, resumes_at.at_least(since)))
     }
 
     /// From when a control request shows that the path worked during a silence that began at `since`.

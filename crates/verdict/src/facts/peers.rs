@@ -122,13 +122,15 @@ impl View<'_> {
             is_witnessed: false,
             both_paths_failed: false,
             hung_since: None,
-            suspected_since: node.suspected_at().map(|at| at.max(self.running_since)),
+            suspected_since: node
+                .suspected_at()
+                .map(|at| at.max(self.listening_since(node))),
             is_verification_new: verified_since.is_younger(self.now, UNVERIFIABLE_AFTER),
         }
     }
 
     fn verified(&self, node: &Node, case: &Suspicion, port: Port) -> Peers {
-        let earliest = node.objections.voided_at().max(self.running_since);
+        let earliest = node.objections.voided_at().max(self.listening_since(node));
         let began = match port {
             Port::Silent | Port::NeverReachable => self.silence_began(node),
             Port::Refuses | Port::AcceptsOnly => case.dead_port_since().map(|at| at.max(earliest)),
@@ -190,7 +192,9 @@ impl View<'_> {
     /// last packet that any member received from the node.
     pub(crate) fn silence_began(&self, node: &Node) -> Option<Moment> {
         let case = node.case.as_ref()?;
-        let earliest = node.earliest_silence_start().max(self.running_since);
+        let earliest = node
+            .earliest_silence_start()
+            .max(self.listening_since(node));
         // Each tick asks this several times for every case, so it neither copies nor compares names.
         let mut accusations = Vec::new();
         for (accuser, since) in case.accusers() {

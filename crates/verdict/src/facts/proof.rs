@@ -97,7 +97,7 @@ impl View<'_> {
     pub(crate) fn watched_since(&self, node: &Node) -> Moment {
         let pod_since = node.requests.pod_since();
         let first_pod = pod_since.filter(|_| !node.had_agent(self.now));
-        first_pod.at_least(self.running_since.max(node.first_seen_at()))
+        first_pod.at_least(self.listening_since(node).max(node.first_seen_at()))
     }
 
     /// When a check last showed that the kubelet works, and when that proof expires. A node that has
@@ -150,7 +150,7 @@ impl View<'_> {
         [
             only_agent_gone.map(Suspicion::opened_at),
             self.missed_since(node),
-            node.proof.expires_early(self.running_since),
+            node.proof.expires_early(self.listening_since(node)),
             // The signs above vanish when the agent returns, which must not revive an older proof.
             node.doubted_since(),
         ]

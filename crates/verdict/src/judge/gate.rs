@@ -106,7 +106,7 @@ impl Judge {
         let is_recent = |at: Option<Moment>| at.is_younger(self.now, node.profile.detection());
         let disrupted_at = latest([self.leadership.elected_at(), self.api.recovered_at()]);
         let recent = Disruptions {
-            stall: is_recent(self.resumed_at),
+            stall: is_recent(latest([self.resumed_at, node.resumed_at()])),
             election_or_outage: is_recent(disrupted_at),
             node_explains_it: explains_disruption(self.now, node),
             lost_quorum: is_recent(self.breakers.quorum_regained_at()),

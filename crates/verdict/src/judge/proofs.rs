@@ -89,7 +89,7 @@ fn may_share_a_cause(view: &View<'_>, node: &Node, doubt: Doubt) -> bool {
         view.node_try_age(node)
             .is_some_and(|age| age < Wait::DeafWatch.duration())
     };
-    view.now.since(view.after_outages(doubt.since)) >= SHARED_CAUSE_AFTER
+    view.now.since(view.after_outages(node, doubt.since)) >= SHARED_CAUSE_AFTER
         && node.can_become_unknown()
         && !node.is_marked()
         && (doubt.host_answers

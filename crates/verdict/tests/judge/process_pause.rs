@@ -117,6 +117,25 @@ fn a_dead_node_is_marked_one_detection_interval_after_a_pause() {
 }
 
 #[test]
+fn a_dropped_sign_of_life_restarts_only_the_evidence_against_its_node() {
+    let mut cluster = FakeCluster::of(30, &["a", "b", "c"], Profile::Default);
+    cluster.kill("n3");
+    cluster.kill("n4");
+    cluster.run(secs(3));
+    let dropped_at = cluster.now;
+    cluster
+        .judge
+        .restart_evidence(dropped_at, key(Role::Agent, "n3"));
+    cluster.run_until(secs(60), |cluster| !cluster.marks("n3").is_empty());
+    assert_eq!(cluster.decided_marks(), ["n4", "n3"]);
+    let detection = Profile::Default.detection();
+    assert!(cluster.marked_after("n4", dropped_at).unwrap() < secs(3));
+    assert!(cluster.marked_after("n3", dropped_at).unwrap() >= detection);
+    let (_, decision) = cluster.decisions.last().unwrap();
+    assert!(decision.evidence.began >= dropped_at);
+}
+
+#[test]
 fn a_crash_during_a_pause_is_marked_after_it() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     cluster.stop(secs(3));
