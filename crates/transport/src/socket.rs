@@ -7,7 +7,7 @@ use std::io::{self, IoSliceMut};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
@@ -142,21 +142,27 @@ impl AsyncUdpSocket for SegmentingSocket {
         if filled > 0 {
             return Poll::Ready(Ok(filled));
         }
+        // quinn yields to all other tasks after about one call. With fewer datagrams in each, a process that is
+        // short of CPU would leave signs of life in the socket while it verifies their senders.
         GRO_BUFFERS.with_borrow_mut(|batches| {
-            loop {
+            while filled < bufs.len().min(metas.len()) {
                 let mut from = [RecvMeta::default(); GRO_BATCHES_PER_RECV];
                 let mut slices = batches.each_mut().map(|batch| IoSliceMut::new(batch));
-                let received = ready!(self.inner.poll_recv(cx, &mut slices, &mut from))?;
-                let mut filled = 0;
+                let received = match self.inner.poll_recv(cx, &mut slices, &mut from) {
+                    Poll::Ready(Ok(received)) => received,
+                    _ if filled > 0 => break,
+                    pending_or_failed => return pending_or_failed,
+                };
                 for (batch, from) in batches.iter().zip(&from).take(received) {
                     let batch = batch.get(..from.len).unwrap_or_default();
                     let (bufs, metas) = (&mut bufs[filled..], &mut metas[filled..]);
                     filled += self.split(batch, from, &mut overflow, bufs, metas);
                 }
-                if filled > 0 {
-                    return Poll::Ready(Ok(filled));
+                if filled > 0 && received < GRO_BATCHES_PER_RECV {
+                    break;
                 }
             }
+            Poll::Ready(Ok(filled))
         })
     }
 
@@ -185,4 +191,33 @@ pub(crate) fn fill(buf: &mut IoSliceMut<'_>, slot: &mut RecvMeta, meta: RecvMeta
         to.copy_from_slice(from);
     }
     *slot = RecvMeta { len, ..meta };
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::future::poll_fn;
+    use std::net::UdpSocket;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn one_call_fills_every_buffer_and_the_next_takes_the_rest() {
+        let [sender, receiver] = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").unwrap());
+        let address = receiver.local_addr().unwrap();
+        let inner = crate::udp::register(&quinn::TokioRuntime, receiver, Arc::default()).unwrap();
+        let socket = SegmentingSocket::new(inner, Arc::default());
+        for number in 0..40 {
+            let datagram = [FIXED_BIT | number; UDP_PAYLOAD_MIN];
+            sender.send_to(&datagram, address).unwrap();
+        }
+        for expected in [0..32, 32..40] {
+            let mut storage = [[0; UDP_PAYLOAD_MAX]; 32];
+            let mut buffers = storage.each_mut().map(|buffer| IoSliceMut::new(buffer));
+            let mut metas = [RecvMeta::default(); 32];
+            let receive = poll_fn(|context| socket.poll_recv(context, &mut buffers, &mut metas));
+            let count = receive.await.unwrap();
+            let numbers = buffers[..count].iter().map(|buffer| buffer[0] & !FIXED_BIT);
+            assert_eq!(Vec::from_iter(numbers), Vec::from_iter(expected));
+        }
+    }
 }
