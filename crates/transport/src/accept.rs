@@ -6,6 +6,7 @@ use quinn::{Connection, Incoming};
 use swimlet_protocol::Identity;
 use tokio::time::timeout;
 
+use crate::ack_delay::WithAckDelay;
 use crate::admission::{Admit, Permit};
 use crate::endpoint::BoundEndpoint;
 use crate::enrol;
@@ -84,7 +85,7 @@ async fn handshake(shared: Arc<Shared>, incoming: Incoming, permit: Permit) {
         let (crypto, outcome) =
             tls::server(&shared.config, &credentials).map_err(RefusedReason::Handshake)?;
         let mut config = shared.server.clone();
-        config.crypto = crypto;
+        config.crypto = Arc::new(WithAckDelay(crypto));
         let failed = |error: quinn::ConnectionError| match outcome.get() {
             Some(Err(refusal)) => RefusedReason::Certificate(refusal.clone()),
             Some(Ok(_)) | None => RefusedReason::Handshake(error.to_string()),

@@ -14,6 +14,7 @@ use rustls::crypto::ring::cipher_suite::TLS13_AES_128_GCM_SHA256;
 use rustls::crypto::tls13::OkmBlock;
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
+use crate::ack_delay::WithAckDelay;
 use crate::certificate::provider;
 use crate::config::{Config, StartError};
 use crate::credentials::Snapshot;
@@ -128,7 +129,7 @@ pub(crate) fn client_config(
     crypto: Arc<quinn::crypto::rustls::QuicClientConfig>,
     transport: Arc<TransportConfig>,
 ) -> quinn::ClientConfig {
-    let mut client = quinn::ClientConfig::new(crypto);
+    let mut client = quinn::ClientConfig::new(Arc::new(WithAckDelay(crypto)));
     client
         .transport_config(transport)
         .token_store(Arc::new(NoneTokenStore));

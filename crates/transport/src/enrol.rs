@@ -129,8 +129,8 @@ async fn send_request(
         .read_to_end(ENROL_BYTES_MAX)
         .await
         .map_err(exchange_failed)?;
+    // The endpoint's task sends this, and ends once the connection has drained.
     connection.close(code::NOT_NEEDED, b"");
-    endpoint.wait_idle().await;
     decode_enrol(&bytes).map_err(exchange_failed)
 }
 

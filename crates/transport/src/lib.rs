@@ -16,6 +16,7 @@
 //! The `test-hooks` feature adds fault injection to [`Transport`], and entry points for fuzzing.
 
 mod accept;
+mod ack_delay;
 mod admission;
 pub mod ca;
 mod certificate;

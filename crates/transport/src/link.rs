@@ -15,8 +15,8 @@ use crate::shared::Shared;
 use crate::{sync, tls};
 
 /// How long duplicate connections coexist before one is closed. By then the peer has both too, and
-/// a live older connection has acknowledged our ping: the initial RTT estimate and two probe
-/// timeouts are shorter than this.
+/// a live older connection has acknowledged our ping: a round trip and a probe timeout, after
+/// which QUIC repeats the ping, are shorter than this.
 const DUPLICATE_GRACE: Duration = Duration::from_secs(1);
 /// The number of strikes at which a link is closed. A malformed datagram adds a strike and a valid
 /// one removes one. Correct members send none and QUIC detects corruption, so this only limits the

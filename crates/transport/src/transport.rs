@@ -36,7 +36,10 @@ use crate::shared::Shared;
 use crate::stats::{Counters, Stats};
 use crate::{check, dial, enrol, revocation_sync, sync};
 
-/// How long a shutdown waits for its connections to close, and then again for its tasks.
+/// How long a shutdown lets its connections send and repeat their close. They would drain for three probe
+/// timeouts, which is over 1.5 s.
+const CLOSE_WAIT: Duration = Duration::from_millis(250);
+/// How long a shutdown then waits for its tasks.
 const SHUTDOWN_WAIT: Duration = Duration::from_secs(1);
 /// The maximum number of links sampled for the mean RTT. It covers all links of an agent.
 const RTT_SAMPLES_MAX: usize = 256;
@@ -317,9 +320,7 @@ impl Transport {
                 bound.endpoint.wait_idle().await;
             }
         };
-        if timeout(SHUTDOWN_WAIT, idle).await.is_err() {
-            tracing::debug!("some peers did not acknowledge the connection close in time");
-        }
+        let _ = timeout(CLOSE_WAIT, idle).await;
         if timeout(SHUTDOWN_WAIT, shared.tasks.wait()).await.is_err() {
             tracing::warn!("some transport tasks did not stop in time");
         }

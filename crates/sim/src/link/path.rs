@@ -24,6 +24,8 @@ pub(super) const INITIAL_BYTES: usize = 1_200;
 /// QUIC's first probe timeout: three times the initial round trip of 100 ms that the transport
 /// sets (RFC 9002 §6.2.2). It doubles with each retransmission.
 pub(super) const PTO: Duration = Duration::from_millis(300);
+/// The first probe timeout on an established link: the `max_ack_delay` that the transport announces.
+const LINK_PTO: Duration = Duration::from_millis(500);
 /// How often a packet that must arrive is sent, at most.
 const ATTEMPTS_MAX: u32 = 5;
 
@@ -71,12 +73,20 @@ pub(super) fn send_reliably(
     if attempt >= ATTEMPTS_MAX || send(env, from, to, packet.clone()) {
         return;
     }
+    let timeout = match packet {
+        Packet::SyncRequest { .. } | Packet::SyncResponse { .. } => LINK_PTO,
+        _ => PTO,
+    };
     let again = LinkTimer::Transmit {
         to,
         packet: Box::new(packet),
         attempt: attempt + 1,
     };
-    env.set_timer(from, PTO * 2_u32.pow(attempt), ProcessEvent::Link(again));
+    env.set_timer(
+        from,
+        timeout * 2_u32.pow(attempt),
+        ProcessEvent::Link(again),
+    );
 }
 
 /// Returns a packet that has reached the host of `to`, unless that host loses or delays it.

@@ -498,6 +498,30 @@ async fn a_shutdown_closes_links_gracefully() {
     assert_eq!(reason, LinkLoss::ClosedByPeer);
 }
 
+/// Only a lower bound is asserted, which a busy machine cannot break.
+#[tokio::test]
+async fn an_unacknowledged_frame_causes_no_packets_within_the_probe_timeout() {
+    for from_dialler in [true, false] {
+        let (mut dialler, mut listener) = linked().await;
+        dialler.reaches(&mut listener, 1).await;
+        listener.reaches(&mut dialler, 2).await;
+        let (sender, silent) = match from_dialler {
+            true => (dialler, listener),
+            false => (listener, dialler),
+        };
+        silent.transport.fall_silent();
+        let before = sender.transport.stats().udp_sent;
+        let began = tokio::time::Instant::now();
+        sender.transport.send(silent.key(), &frame(3)).unwrap();
+        // The frame, and two packets for each of two timeouts. A pending acknowledgement may add one.
+        until("QUIC probes twice", || {
+            sender.transport.stats().udp_sent >= before + 5
+        })
+        .await;
+        assert!(began.elapsed() >= Duration::from_millis(500));
+    }
+}
+
 #[tokio::test]
 async fn a_full_event_queue_drops_frames_but_not_link_events() {
     let authority = authority();
