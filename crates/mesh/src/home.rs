@@ -58,6 +58,14 @@ impl Home {
         }
     }
 
+    /// Keeps a home that answers again. It was chosen although it had failed because all others had
+    /// too, so the fault was probably this member's, and a move would cost two handshakes.
+    pub(crate) fn on_answer(&mut self, peer: MemberKey) {
+        if self.current == Some(peer) {
+            self.avoided_until.remove(&peer);
+        }
+    }
+
     pub(crate) fn on_gone(&mut self, peer: MemberKey) {
         self.current.take_if(|home| *home == peer);
     }

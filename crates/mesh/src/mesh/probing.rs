@@ -144,6 +144,7 @@ impl Mesh {
             return;
         }
         self.table.record_contact(from, now);
+        self.home.on_answer(from);
         let mutual = self.neighbors.observers().contains(&from);
         if let Some(retract) =
             self.prober

@@ -84,8 +84,12 @@ fn starved_aggregators_recover_from_the_loss_of_all_udp() {
         sum(&world, |stats| stats.misses) > 2_500,
         "every link failed"
     );
-    assert_recovers_within(&mut world, 30, idle);
+    world.run_for(Duration::from_secs(10));
+    let handshakes = world.counters().handshakes;
+    assert_recovers_within(&mut world, 20, idle);
     assert_eq!(world.leader(), leader);
+    let later = world.counters().handshakes - handshakes;
+    assert!(later < 50, "{later} handshakes: agents changed their home");
 }
 
 #[test]
