@@ -143,7 +143,8 @@ async fn measure(
     if !options.is_real_time() {
         swarm.prefer_agents();
     }
-    let aggregators = Aggregator::start_all(cluster, swarm.hosts(), binary).await?;
+    let millicores = options.aggregator_millicores;
+    let aggregators = Aggregator::start_all(cluster, swarm.hosts(), binary, millicores).await?;
     let mut scale = Scale {
         monitor: Monitor::start(cluster, &aggregators, kubelets.clone(), tempo)?,
         aggregators,

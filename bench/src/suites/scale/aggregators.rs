@@ -69,6 +69,7 @@ impl Aggregator {
         cluster: &ControlPlane,
         hosts: &Loopback,
         binary: &Path,
+        millicores: Option<u16>,
     ) -> Result<Vec<Self>> {
         let account = User::service_account(NAMESPACE, "swimlet-aggregator");
         let kubeconfig = cluster.kubeconfig(&account).await?;
@@ -87,6 +88,11 @@ impl Aggregator {
             let mut command = Command::new(binary);
             command.args(flags.split(' ')).arg("--state-dir").arg(state);
             command.arg("--kubeconfig").arg(&kubeconfig);
+            if let Some(millicores) = millicores {
+                // The limit begins later. A container that starts under it gets this many threads.
+                let threads = (millicores / 1_000).max(1);
+                command.env("TOKIO_WORKER_THREADS", threads.to_string());
+            }
             let process = cluster.host().spawn(&name, &command)?;
             let status = watch::Sender::new(Status::of(&process));
             let mut scraper = JoinSet::new();
