@@ -18,6 +18,7 @@
 mod accept;
 mod ack_delay;
 mod admission;
+mod backlog;
 pub mod ca;
 mod certificate;
 pub mod check;
