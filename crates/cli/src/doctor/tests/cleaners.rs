@@ -65,6 +65,7 @@ fn the_port_is_not_blamed_for_a_cleaner_on_a_silent_host() {
     let names = |is_down: bool| {
         let found = findings(|facts| {
             enabled(|cleaners| cleaners.pods.push(("node-4".to_owned(), PodState::Ready)))(facts);
+            facts.verdicts.as_mut().unwrap().nodes[3].name = "node-4".to_owned();
             let down = facts.down.get_or_insert_default();
             down.all.extend(is_down.then(|| "node-4".to_owned()));
         });
