@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use swimlet_fixtures::transport::{
-    FUTURE_S, Member, PAST_S, VALIDITY, agent, authority, config, dated, identity,
+    FUTURE_S, Member, PAST_S, VALIDITY, agent, authority, config, dated, identity, until,
 };
 use swimlet_transport::ca::Authority;
 use swimlet_transport::enrol::{EnrolError, enrol};
@@ -133,6 +133,11 @@ async fn a_refused_enrolment_returns_the_reason() {
             other => panic!("{other:?}"),
         }
     }
+    until("both outcomes are counted", || {
+        let stats = hub.transport.stats();
+        stats.enrolments_refused + stats.enrolments_failed == 2
+    })
+    .await;
     let stats = hub.transport.stats();
     assert_eq!((stats.enrolments_refused, stats.enrolments_failed), (2, 0));
 }
