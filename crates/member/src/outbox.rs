@@ -169,19 +169,20 @@ mod tests {
         for _ in 0..EVENTS_MAX {
             outbox.emit(Event::Heard(MemberKey(9)));
         }
-        let answer = |(subject, agent, port)| Answer {
+        let answer = |(subject, agent, agent_reached_ms, port)| Answer {
             index: 0,
             subject: MemberKey(subject),
             agent,
-            agent_reached_ms: None,
+            agent_reached_ms,
             port,
             port_baseline: true,
         };
         let found = [
-            (3, AgentAnswer::Silent, PortAnswer::Silent),
-            (4, AgentAnswer::Answers, PortAnswer::Silent),
-            (5, AgentAnswer::Silent, PortAnswer::Refuses),
-            (6, AgentAnswer::Untried, PortAnswer::Untried),
+            (3, AgentAnswer::Silent, Some(20_000), PortAnswer::Silent),
+            (4, AgentAnswer::Answers, Some(0), PortAnswer::Silent),
+            (5, AgentAnswer::Silent, None, PortAnswer::Refuses),
+            (6, AgentAnswer::Untried, None, PortAnswer::Untried),
+            (8, AgentAnswer::Silent, Some(900), PortAnswer::Silent),
         ];
         let answers = Verified {
             round: 1,
@@ -192,7 +193,7 @@ mod tests {
         outbox.emit(Event::Verified { by, answers });
         outbox.emit(accusation());
         outbox.emit(Event::Mesh(MeshEvent::Left { key: MemberKey(7) }));
-        assert_eq!(dropped.take(), Some([1, 4, 5, 9].map(MemberKey).into()));
+        assert_eq!(dropped.take(), Some([1, 4, 5, 8, 9].map(MemberKey).into()));
         while events.try_recv().is_ok() {
             outbox.resync(|| unreachable!("no change of the membership was dropped"));
         }

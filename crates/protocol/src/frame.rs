@@ -285,11 +285,17 @@ pub struct Verified {
     pub answers: Bounded<Answer, SUBJECTS_MAX>,
 }
 
+/// The longest silence that a profile needs for a mark. An older packet delays no mark.
+const RECENTLY_REACHED_MS: u32 = 15_000;
+
 impl Verified {
-    /// Returns the subjects whose agent or kubelet port sent a packet.
+    /// Returns the subjects whose agent or kubelet port sent a packet, now or in the last 15 s.
     pub fn vouches_for(&self) -> impl Iterator<Item = MemberKey> {
         let responded = self.answers.iter().filter(|answer| {
             answer.agent == AgentAnswer::Answers
+                || answer
+                    .agent_reached_ms
+                    .is_some_and(|age| age < RECENTLY_REACHED_MS)
                 || !matches!(answer.port, PortAnswer::Silent | PortAnswer::Untried)
         });
         responded.map(|answer| answer.subject)
