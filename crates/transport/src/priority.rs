@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
-use swimlet_protocol::frame::Finding;
 use swimlet_protocol::{Frame, MemberKey, lock};
 
 /// As many members as the largest mesh has. Only invented keys exceed it.
@@ -23,11 +22,7 @@ impl Priority {
     pub(crate) fn of(frame: &Frame) -> Self {
         match frame {
             Frame::Gossip(_) => Self::Gossip,
-            Frame::Claims(claims)
-                if claims
-                    .iter()
-                    .all(|claim| claim.finding != Finding::Answered) =>
-            {
+            Frame::Claims(claims) if claims.iter().all(|claim| claim.vouches_for().is_none()) => {
                 Self::Evidence
             }
             Frame::Verify(_) | Frame::ProbeRequest(_) | Frame::ProofRequest | Frame::View(_) => {
