@@ -206,7 +206,7 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn one_call_fills_every_buffer_and_the_next_takes_the_rest() {
         let [sender, receiver] = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").unwrap());
         let address = receiver.local_addr().unwrap();
@@ -224,7 +224,7 @@ mod tests {
             let count = receive.await.unwrap();
             let numbers = buffers[..count].iter().map(|buffer| buffer[0] & !FIXED_BIT);
             assert_eq!(Vec::from_iter(numbers), Vec::from_iter(expected));
-            tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+            tokio::time::advance(std::time::Duration::from_secs(1)).await;
             assert_eq!(socket.backlog.is_standing(), count == 32);
         }
     }
