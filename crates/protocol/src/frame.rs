@@ -87,8 +87,8 @@ pub struct Probe {
     pub seq: u32,
     /// The target's generation, as known to the prober.
     pub target: Generation,
-    /// The target's state in the prober's table, so that a suspected member learns of the suspicion
-    /// at the next contact (Lifeguard's buddy system, arXiv 1707.00788 §IV-C).
+    /// The target's state in the prober's table. Members up to 0.2.0 refute it (Lifeguard's buddy
+    /// system, arXiv 1707.00788 §IV-C).
     pub held: MemberState,
     /// Digest of the prober's member table; see [`crate::stream::SyncRequest`].
     pub digest: u64,

@@ -137,6 +137,10 @@ impl Mesh {
     /// one probe may have been lost.
     pub(super) fn recheck(&mut self, now: Moment, peer: MemberKey) {
         if self.links.is_up(peer) {
+            // A probe names no incarnation, so the member could not tell whether it has refuted this already.
+            if self.table.state(peer) == Some(MemberState::Down) {
+                self.notify(peer, MemberState::Down);
+            }
             self.prober
                 .add_temporary_target(now, peer, &self.links, &self.table);
             self.send_probe(now, peer);

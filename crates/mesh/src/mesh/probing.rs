@@ -109,9 +109,6 @@ impl Mesh {
         let retry = self.recruiter.on_probe(now, from);
         if probe.target != self.local.generation() {
             self.reintroduce(from);
-        } else if probe.held == MemberState::Down {
-            // The ack alone ends a suspicion, which only observers and aggregators hold.
-            self.refute(now, self.local.incarnation());
         }
         let turn = self
             .prober

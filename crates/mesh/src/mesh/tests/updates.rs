@@ -325,3 +325,21 @@ fn after_an_aggregator_leaves_a_sync_unanswered_the_next_goes_to_an_agent() {
     net.run(SECOND / 4);
     assert_eq!(sync_after_a_timeout(&mut net), Some(aggregator));
 }
+
+/// Each refutation goes to the whole mesh, so its cost must not grow with the peers that have missed it.
+#[test]
+fn probes_from_peers_that_missed_a_refutation_cause_no_other() {
+    let mut net = Net::formed(17, 3, 8);
+    let (now, key) = (net.now, net.key(0));
+    for peer in 3..11 {
+        net.nodes[peer]
+            .mesh
+            .table
+            .update(key, |member| member.state = MemberState::Down);
+        net.nodes[peer].mesh.recheck(now, key);
+        net.input(peer, Input::Wake);
+    }
+    net.run(3 * SECOND);
+    assert_eq!(net.disagreeing(0, MemberState::Alive), [0; 0]);
+    assert_eq!(net.nodes[0].mesh.stats().refutations, 1);
+}
