@@ -195,6 +195,9 @@ pub const DIAL_GIVE_UP: Duration = Duration::from_secs(5);
 pub const DIAL_RETRY_MIN: Duration = Duration::from_secs(1);
 /// The maximum backoff between dials to one peer.
 pub const DIAL_RETRY_MAX: Duration = Duration::from_secs(8);
+/// That maximum between aggregators. They are few, and one that was short of CPU is Down for the others until it
+/// links to them again.
+pub(crate) const AGGREGATOR_DIAL_RETRY_MAX: Duration = Duration::from_secs(2);
 /// When two members observe each other, the one with the larger key delays its dial by this long,
 /// so that both do not dial at once.
 pub const DIAL_YIELD: Duration = Duration::from_millis(1_500);

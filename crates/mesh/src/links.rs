@@ -318,6 +318,13 @@ impl Links {
             .map_or(0, |backoff| backoff.failures)
     }
 
+    /// Ends the peer's backoff at `latest`, unless it ends earlier.
+    pub(crate) fn limit_backoff(&mut self, peer: MemberKey, latest: Moment) {
+        if let Some(backoff) = self.backoffs.get_mut(&peer) {
+            backoff.retry_at = backoff.retry_at.min(latest);
+        }
+    }
+
     pub(crate) fn reset_backoff(&mut self, peer: MemberKey) {
         self.backoffs.remove(&peer);
     }
