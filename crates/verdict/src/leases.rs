@@ -6,7 +6,7 @@ use swimlet_protocol::Moment;
 
 use crate::constants::{
     HEARTBEAT_LOOK, HEARTBEAT_LOOK_FIRST, HEARTBEAT_LOOKS_PER_SECOND, HEARTBEAT_READS_MAX,
-    LEASE_READ_INTERVAL, LEASE_READS_MAX,
+    LEASE_FRESH, LEASE_READ_INTERVAL, LEASE_READS_MAX,
 };
 use crate::input::LeaseRead;
 use crate::nodes::Nodes;
@@ -18,6 +18,8 @@ use crate::state::Node;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LeaseReads {
     in_flight: usize,
+    /// The part of [`LEASE_READS_MAX`] that periodic reads may not use.
+    reserved: usize,
     /// The number of nodes without an agent, which only the fallback monitors.
     fallback_nodes: u32,
     /// The reads that the fallback may still request before the next sweep.
@@ -38,7 +40,10 @@ impl LeaseReads {
         if node.is_marked() || !node.heartbeats.read_is_due(now, interval) {
             return false;
         }
-        if self.in_flight >= LEASE_READS_MAX {
+        let is_first = node.heartbeats.read_is_due(now, Duration::MAX);
+        let is_periodic = !is_first && interval > LEASE_FRESH;
+        let reserved = if is_periodic { self.reserved } else { 0 };
+        if self.in_flight + reserved >= LEASE_READS_MAX {
             self.postponed += 1;
             return false;
         }
@@ -75,6 +80,13 @@ impl LeaseReads {
         let requested = self.request(now, node, interval, outbox);
         self.fallback_budget -= u32::from(requested);
         requested
+    }
+
+    /// Keeps up to three quarters of the reads for marks while the judge is overloaded. Its ticks are then
+    /// rare, and the periodic reads of the cases that wait would take every turn.
+    pub(crate) fn set_slowdown(&mut self, slowdown: u32) {
+        let periodic = LEASE_READS_MAX / slowdown as usize;
+        self.reserved = LEASE_READS_MAX - periodic.max(HEARTBEAT_READS_MAX);
     }
 
     pub(crate) const fn are_at_limit(&self) -> bool {

@@ -206,6 +206,7 @@ impl Judge {
         }
         self.rounds.expire(now);
         self.rounds.pace.adjust(now);
+        self.leases.set_slowdown(self.rounds.pace.slowdown());
         if (leader && self.census.open > 0) || self.takeover.has_suspects() {
             if self.census.open > CROWDED_ABOVE {
                 self.world
