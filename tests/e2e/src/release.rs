@@ -174,10 +174,23 @@ fn compile(tree: &Path, target_dir: &Path) -> Result<PathBuf> {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.args(["build", "--locked", "--release", "--target", &musl_target()]);
     cargo.arg("--no-default-features");
+    if let Ok(level) = std::env::var("CARGO_PROFILE_RELEASE_OPT_LEVEL") {
+        // That variable does not reach a package with a level of its own.
+        for package in optimised_crates(&fs::read_to_string(tree.join("Cargo.toml"))?) {
+            let setting = format!("profile.release.package.{package}.opt-level={level}");
+            cargo.args(["--config", &setting]);
+        }
+    }
     cargo.arg("--target-dir").arg(target_dir).current_dir(tree);
     clear_package_variables(&mut cargo);
     output_of(&mut cargo).context("`tests/setup` installs the musl target and musl-tools")?;
     Ok(program_in(target_dir))
+}
+
+/// The workspace's crates to which its manifest gives the highest optimisation level.
+fn optimised_crates(manifest: &str) -> impl Iterator<Item = &str> {
+    let ours = manifest.lines().filter(|line| line.starts_with("swimlet-"));
+    ours.filter_map(|line| line.strip_suffix(".opt-level = 3"))
 }
 
 /// `.ci/run` and `.ci/full` build in a copy of the working tree, which has no history.
@@ -272,6 +285,13 @@ mod tests {
         for entry in ours {
             assert!(entry.starts_with("name = \"swimlet"), "{entry}");
         }
+    }
+
+    #[test]
+    fn the_mesh_is_among_the_optimised_crates_and_no_dependency_is() {
+        let manifest = fs::read_to_string(repository().join("Cargo.toml")).unwrap();
+        let crates = Vec::from_iter(optimised_crates(&manifest));
+        assert!(crates.contains(&"swimlet-mesh") && !crates.contains(&"quinn"));
     }
 
     #[test]
