@@ -1,7 +1,11 @@
 //! When the judge ticks.
 
 use super::*;
-use crate::constants::{FEW_CASES_MAX, TICK_AWAITED, TICK_MIN, TICK_OPEN};
+use crate::constants::{
+    FEW_CASES_MAX, LEASE_FRESH, LEASE_READ_INTERVAL, TICK_AWAITED, TICK_MIN, TICK_OPEN,
+};
+use crate::leases::LeaseReads;
+use crate::outbox::Outbox;
 
 fn ms(millis: u64) -> Moment {
     at(0) + Duration::from_millis(millis)
@@ -76,4 +80,19 @@ fn only_an_answer_that_closes_a_case_costs_an_early_tick() {
     assert!(hear(1, 0));
     assert!(!hear(0, 9), "it is older than the silence");
     assert!(!hear(2, 0));
+}
+
+#[test]
+fn an_overloaded_judge_keeps_most_lease_reads_for_marks() {
+    let reads = |slowdown| {
+        let (mut leases, mut outbox) = (LeaseReads::default(), Outbox::default());
+        leases.set_slowdown(slowdown);
+        [LEASE_READ_INTERVAL, LEASE_FRESH].map(|interval| {
+            let mut waiting = Vec::from_iter((0..100).map(node));
+            waiting.iter_mut().for_each(|node| node.read_lease(0, 1));
+            waiting.retain_mut(|node| leases.request(at(10), node, interval, &mut outbox));
+            waiting.len()
+        })
+    };
+    assert_eq!([1, 2, 21].map(reads), [[64, 0], [32, 32], [16, 48]]);
 }
