@@ -95,7 +95,7 @@ async fn fetch_from(shared: &Shared, aggregator: &Connection) -> Result<(), Sync
 pub(crate) async fn respond(
     shared: &Shared,
     peer_digests: &[HourDigest],
-    mut send: SendStream,
+    send: &mut SendStream,
 ) -> Result<(), SyncError> {
     if shared.config.identity.role != Role::Aggregator {
         return Err(SyncError::Protocol(
@@ -106,11 +106,9 @@ pub(crate) async fn respond(
     // A new aggregator's list is incomplete. An empty stream makes the member try another one.
     if revocations.is_complete() {
         for hour in revocations.differing_hours(peer_digests) {
-            write(&mut send, &StreamMessage::Revoked(Some(hour))).await?;
+            write(send, &StreamMessage::Revoked(Some(hour))).await?;
         }
-        write(&mut send, &StreamMessage::Revoked(None)).await?;
+        write(send, &StreamMessage::Revoked(None)).await?;
     }
-    send.finish().map_err(stream_failed)?;
-    send.stopped().await.map_err(stream_failed)?;
     Ok(())
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use quinn::{Connection, RecvStream, SendStream};
 use swimlet_protocol::stream::{StreamMessage, SyncPart, SyncRequest};
 use swimlet_protocol::{Identity, MemberKey, lock};
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use crate::code;
@@ -67,7 +67,7 @@ pub(crate) fn serve(
     shared: &Arc<Shared>,
     identity: &Identity,
     connection: &Connection,
-    send: SendStream,
+    mut send: SendStream,
     receive: RecvStream,
 ) {
     // Dropping the streams makes the peer's request fail immediately.
@@ -76,11 +76,17 @@ pub(crate) fn serve(
     };
     let (shared, identity, connection) = (shared.clone(), identity.clone(), connection.clone());
     shared.tasks.clone().spawn(async move {
+        let serving = async {
+            respond(&shared, &identity, &mut send, receive).await?;
+            // The acknowledgement is delayed, and the next sync need not wait for it.
+            drop(permit);
+            send.finish().map_err(stream_failed)?;
+            send.stopped().await.map(drop).map_err(stream_failed)
+        };
         let served = tokio::select! {
-            served = timeout(
-                shared.config.sync_timeout,
-                respond(&shared, &identity, send, receive, permit),
-            ) => served.unwrap_or(Err(SyncError::Timeout)),
+            served = timeout(shared.config.sync_timeout, serving) => {
+                served.unwrap_or(Err(SyncError::Timeout))
+            }
             () = shared.cancel.cancelled() => return,
         };
         let Err(error) = served else {
@@ -115,9 +121,8 @@ impl Drop for PendingReply<'_> {
 async fn respond(
     shared: &Shared,
     identity: &Identity,
-    mut send: SendStream,
+    send: &mut SendStream,
     mut receive: RecvStream,
-    _permit: OwnedSemaphorePermit,
 ) -> Result<(), SyncError> {
     let request = match read(&mut receive).await? {
         StreamMessage::SyncRequest(request) => request,
@@ -147,11 +152,8 @@ async fn respond(
         .await;
     let parts = replied.await.map_err(|_| SyncError::NoReply)?;
     for part in with_more_flags(parts) {
-        write(&mut send, &StreamMessage::SyncPart(part)).await?;
+        write(send, &StreamMessage::SyncPart(part)).await?;
     }
-    send.finish().map_err(stream_failed)?;
-    // Wait for the acknowledgement, because closing the link earlier would truncate the response.
-    send.stopped().await.map_err(stream_failed)?;
     Ok(())
 }
 
