@@ -14,10 +14,10 @@ use quinn::{ConnectError, ConnectionId, Side, VarInt};
 use quinn_proto::coding::Codec;
 use quinn_proto::transport_parameters::TransportParameters;
 
-/// The mesh's probe timeout. It should cover the delays of a member's own timers (RFC 9000, §18.2). A
-/// member that runs on time still acknowledges within 25 ms. The last packet of a sync is retransmitted
-/// this much later.
-const MAX_ACK_DELAY_MS: u32 = 500;
+/// It covers the delay in [`crate::ack_timer`] and that of a late member's timers (RFC 9000, §18.2). It exceeds
+/// the interval between probes of a missing member, so those cause no further packets. The last packet of a
+/// sync is retransmitted this much later.
+const MAX_ACK_DELAY_MS: u32 = 1_100;
 /// The ID of `max_ack_delay`.
 const PARAMETER_ID: u32 = 0x0b;
 

@@ -17,6 +17,7 @@
 
 mod accept;
 mod ack_delay;
+mod ack_timer;
 mod admission;
 mod backlog;
 pub mod ca;

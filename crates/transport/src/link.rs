@@ -15,9 +15,10 @@ use crate::shared::Shared;
 use crate::{sync, tls};
 
 /// How long duplicate connections coexist before one is closed. By then the peer has both too, and
-/// a live older connection has acknowledged our ping: a round trip and a probe timeout, after
-/// which QUIC repeats the ping, are shorter than this.
+/// a live older connection has acknowledged a ping.
 const DUPLICATE_GRACE: Duration = Duration::from_secs(1);
+/// The pings within that time. QUIC acknowledges the second at once, and would repeat a lost one too late.
+const DUPLICATE_PINGS: u32 = 3;
 /// The number of strikes at which a link is closed. A malformed datagram adds a strike and a valid
 /// one removes one. Correct members send none and QUIC detects corruption, so this only limits the
 /// work that a malicious member can cause.
@@ -203,10 +204,15 @@ async fn resolve_duplicate(
 ) {
     let datagrams_received = |connection: &Connection| connection.stats().udp_rx.datagrams;
     let before = datagrams_received(&older.connection);
-    // A failed send means that the older connection is closed, which the `select!` handles.
-    let _ = older.connection.send_datagram(Bytes::new());
+    let pings = async {
+        for _ in 0..DUPLICATE_PINGS {
+            // A failed send means that the older connection is closed, which the `select!` handles.
+            let _ = older.connection.send_datagram(Bytes::new());
+            tokio::time::sleep(DUPLICATE_GRACE / DUPLICATE_PINGS).await;
+        }
+    };
     let both_open = tokio::select! {
-        () = tokio::time::sleep(DUPLICATE_GRACE) => true,
+        () = pings => true,
         _ = older.connection.closed() => false,
         _ = newer_connection.closed() => false,
         () = shared.cancel.cancelled() => return,

@@ -12,6 +12,8 @@ use tokio::runtime::Builder;
 use tokio::task::JoinSet;
 pub use tokio::time::Sleep;
 
+use crate::ack_timer::{AckSchedule, Timer};
+
 /// Builds a single-threaded runtime for a mostly idle process, in which several threads would wake
 /// each other for every packet.
 ///
@@ -36,6 +38,7 @@ pub fn sleep_until(moment: Instant) -> Sleep {
 pub(crate) struct EndpointRuntime {
     /// The tasks of the endpoint and of its links.
     drivers: Mutex<JoinSet<()>>,
+    pub(crate) acks: Arc<AckSchedule>,
 }
 
 impl EndpointRuntime {
@@ -47,7 +50,7 @@ impl EndpointRuntime {
 
 impl Runtime for EndpointRuntime {
     fn new_timer(&self, at: Instant) -> Pin<Box<dyn AsyncTimer>> {
-        TokioRuntime.new_timer(at)
+        Box::pin(Timer::new(self.acks.clone(), at.into()))
     }
 
     fn spawn(&self, future: Pin<Box<dyn Future<Output = ()> + Send>>) {

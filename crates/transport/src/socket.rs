@@ -13,6 +13,7 @@ use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use swimlet_protocol::lock;
 
+use crate::ack_timer::AckSchedule;
 use crate::backlog::Backlog;
 use crate::stats::Counters;
 
@@ -45,6 +46,7 @@ thread_local! {
 pub(crate) struct SegmentingSocket {
     inner: Arc<dyn AsyncUdpSocket>,
     counters: Arc<Counters>,
+    acks: Arc<AckSchedule>,
     pub(crate) backlog: Arc<Backlog>,
     /// Datagrams that did not fit in the caller's buffers. It holds at most 64 per batch (the
     /// kernel's `UDP_GRO_CNT_MAX`), because the socket is not read until this is empty.
@@ -52,10 +54,15 @@ pub(crate) struct SegmentingSocket {
 }
 
 impl SegmentingSocket {
-    pub(crate) fn new(inner: Arc<dyn AsyncUdpSocket>, counters: Arc<Counters>) -> Self {
+    pub(crate) fn new(
+        inner: Arc<dyn AsyncUdpSocket>,
+        counters: Arc<Counters>,
+        acks: Arc<AckSchedule>,
+    ) -> Self {
         Self {
             inner,
             counters,
+            acks,
             backlog: Arc::default(),
             overflow: Mutex::default(),
         }
@@ -91,6 +98,9 @@ impl SegmentingSocket {
         for datagram in batch.chunks(from.stride.max(1)) {
             if !self.is_acceptable(datagram) {
                 continue;
+            }
+            if datagram.len() == UDP_PAYLOAD_MAX {
+                self.acks.record_full_packet();
             }
             let meta = RecvMeta {
                 len: datagram.len(),
@@ -211,7 +221,7 @@ mod tests {
         let [sender, receiver] = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").unwrap());
         let address = receiver.local_addr().unwrap();
         let inner = crate::udp::register(&quinn::TokioRuntime, receiver, Arc::default()).unwrap();
-        let socket = SegmentingSocket::new(inner, Arc::default());
+        let socket = SegmentingSocket::new(inner, Arc::default(), Arc::default());
         for number in 0..40 {
             let datagram = [FIXED_BIT | number; UDP_PAYLOAD_MIN];
             sender.send_to(&datagram, address).unwrap();

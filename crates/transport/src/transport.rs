@@ -37,7 +37,7 @@ use crate::stats::{Counters, Stats};
 use crate::{check, dial, enrol, revocation_sync, sync};
 
 /// How long a shutdown lets its connections send and repeat their close. They would drain for three probe
-/// timeouts, which is over 1.5 s.
+/// timeouts, which is over 3 s.
 const CLOSE_WAIT: Duration = Duration::from_millis(250);
 /// How long a shutdown then waits for its tasks.
 const SHUTDOWN_WAIT: Duration = Duration::from_secs(1);

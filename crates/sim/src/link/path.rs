@@ -25,7 +25,7 @@ pub(super) const INITIAL_BYTES: usize = 1_200;
 /// sets (RFC 9002 §6.2.2). It doubles with each retransmission.
 pub(super) const PTO: Duration = Duration::from_millis(300);
 /// The first probe timeout on an established link: the `max_ack_delay` that the transport announces.
-const LINK_PTO: Duration = Duration::from_millis(500);
+const LINK_PTO: Duration = Duration::from_millis(1_100);
 /// How often a packet that must arrive is sent, at most.
 const ATTEMPTS_MAX: u32 = 5;
 
