@@ -218,6 +218,12 @@ impl EchoTrack {
         self.echo.is_some_and(|echo| echo.asked_at >= since)
     }
 
+    /// Whether the latest request is the first of a series of failed ones.
+    pub(crate) fn has_failed_once(&self) -> bool {
+        self.attempt
+            .is_some_and(|attempt| attempt.failed && self.denied_since == Some(attempt.at))
+    }
+
     /// Lets a request that failed be repeated at once.
     pub(crate) fn forget_failure(&mut self) {
         self.attempt.take_if(|attempt| attempt.failed);

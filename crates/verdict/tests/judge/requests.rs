@@ -171,3 +171,29 @@ fn a_dead_node_is_marked_although_its_pods_observed_generation_is_ahead() {
     cluster.run(secs(60));
     assert_eq!(cluster.marks("n15"), [Verdict::Unreachable]);
 }
+
+#[test]
+fn a_failed_request_does_not_delay_the_mark() {
+    let mut cluster = without_leases(9, &["a", "b", "c"]);
+    cluster.denies_requests = true;
+    let crashed = cluster.now;
+    cluster.kill("n4");
+    cluster.run_until(secs(3), |it| {
+        matches!(status(it, "n4"), RequestStatus::Failed { .. })
+    });
+    cluster.denies_requests = false;
+    cluster.run(secs(20));
+    let time = cluster.marked_after("n4", crashed).expect("a mark");
+    assert!(time <= secs(6), "{time:?}");
+}
+
+#[test]
+fn a_failed_request_gets_one_early_retry_unless_many_nodes_have_failed() {
+    for (dead, requests) in [(1, 2), (20, 1)] {
+        let mut cluster = without_leases(60, &["a"]);
+        cluster.denies_requests = true;
+        cluster.update_hosts(40..40 + dead, |host| host.power = false);
+        cluster.run(secs(9));
+        assert_eq!(asked(&cluster, "n40"), requests, "{dead} dead");
+    }
+}
