@@ -405,10 +405,15 @@ fn may_go_down_soon(view: &View<'_>, node: &Node) -> bool {
         .contact
         .heard_at()
         .is_within(view.now, HOST_MAY_FOLLOW_FOR);
+    // Many agents that stay away are more likely waiting for their image.
+    let after_leave = match view.census.open {
+        ..=CROWDED_ABOVE => ALL_LEFT_WITHIN,
+        _ => HOST_MAY_FOLLOW_FOR,
+    };
     match node.contact.left_at() {
         _ if node.is_shutting_down() => true,
         // In a rollout, the pod is deleted first.
-        Some(left_at) => view.now.since(left_at) <= ALL_LEFT_WITHIN && node.requests.is_askable(),
+        Some(left_at) => view.now.since(left_at) <= after_leave && node.requests.is_askable(),
         None => just_crashed && view.census.open <= FEW_CASES_MAX,
     }
 }
