@@ -3,8 +3,11 @@
 
 use std::time::Duration;
 
-use swimlet_protocol::Role;
-use swimlet_verdict::constants::{GRADED_WITHIN, IN_TREE_GRACE, LATE_LOOK, LATE_MAX};
+use swimlet_protocol::frame::{AgentAnswer, Answer, PortAnswer, Verified};
+use swimlet_protocol::{Bounded, Role};
+use swimlet_verdict::constants::{
+    GRADED_WITHIN, IN_TREE_GRACE, LATE_LOOK, LATE_MAX, PERSISTENCE_CAUTIOUS,
+};
 use swimlet_verdict::{Finding, Input, Profile, ReadyStatus, Rule, Verdict};
 
 use super::fake_cluster::{AgentState, FakeCluster, Kubelet, key, millis, node_name, secs};
@@ -332,4 +335,24 @@ fn agents_get_time_to_report_after_a_pause() {
         assert!(cluster.notices.is_empty(), "{:?}", cluster.notices);
         assert!(cluster.decided_marks().is_empty());
     }
+}
+
+/// The transport decides whom a dropped answer concerns, and cannot import the thresholds.
+#[test]
+fn a_contact_within_the_longest_failure_threshold_is_a_sign_of_life() {
+    let subject = key(Role::Agent, "n1");
+    let answer = Answer {
+        index: 0,
+        subject,
+        agent: AgentAnswer::Silent,
+        agent_reached_ms: Some(PERSISTENCE_CAUTIOUS.as_millis() as u32 - 1),
+        port: PortAnswer::Silent,
+        port_baseline: true,
+    };
+    let verified = Verified {
+        round: 1,
+        health: 0,
+        answers: Bounded::fill(&mut [answer].into_iter()),
+    };
+    assert_eq!(Vec::from_iter(verified.vouches_for()), [subject]);
 }
