@@ -190,6 +190,7 @@ impl JudgeTask {
         match self.dropped_signs_of_life.take() {
             Some(agents) => {
                 for agent in agents {
+                    debug!(?agent, "dropped a sign of life; collecting evidence again");
                     self.aggregator.restart_evidence(self.clock.now(), agent);
                 }
             }
