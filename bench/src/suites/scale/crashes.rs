@@ -11,10 +11,6 @@ use super::{HOSTS, SETTLED, Scale, Step};
 use crate::figures::{Figure, Unit, percentile};
 use crate::machine::{ProcessWatch, now};
 
-/// The leader's CPU time for each node of a lost zone. At the documented CPU request, a third of the nodes
-/// then take 25 s.
-const LEADER_CPU_MS_MAX: f64 = 15.0;
-
 /// A zone stays down this long after its last mark, so that the peak covers the gossip that follows.
 const STAYS_DOWN: Duration = Duration::from_secs(5);
 
@@ -87,7 +83,7 @@ impl Scale<'_> {
                 Unit::CpuMillis,
                 leader_ms,
             )
-            .aim(LEADER_CPU_MS_MAX),
+            .aim(10.0),
             idle,
             peak.aim(6.0),
             self.lost_lead(&onset),
