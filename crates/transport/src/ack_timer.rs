@@ -34,7 +34,7 @@ impl AckSchedule {
         *lock(&self.full_packet_at) = Some(Instant::now());
     }
 
-    fn fires_at(&self, deadline: Instant) -> Instant {
+    pub(crate) fn fires_at(&self, deadline: Instant) -> Instant {
         static FIRST_TICK: LazyLock<Instant> = LazyLock::new(Instant::now);
         let is_recent = |at: Instant| at.elapsed() <= *ACK_TIMER.end();
         if !ACK_TIMER.contains(&(deadline - Instant::now()))

@@ -217,6 +217,23 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
+    async fn only_a_full_packet_ends_the_delay_of_acknowledgements() {
+        let [sender, receiver] = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").unwrap());
+        let address = receiver.local_addr().unwrap();
+        let inner = crate::udp::register(&quinn::TokioRuntime, receiver, Arc::default()).unwrap();
+        let socket = SegmentingSocket::new(inner, Arc::default(), Arc::default());
+        for (length, is_on_time) in [(UDP_PAYLOAD_MAX - 1, false), (UDP_PAYLOAD_MAX, true)] {
+            sender.send_to(&vec![FIXED_BIT; length], address).unwrap();
+            let mut storage = [0; UDP_PAYLOAD_MAX];
+            let (mut buffers, mut metas) = ([IoSliceMut::new(&mut storage)], [RecvMeta::default()]);
+            let receive = poll_fn(|context| socket.poll_recv(context, &mut buffers, &mut metas));
+            assert_eq!(receive.await.unwrap(), 1);
+            let deadline = tokio::time::Instant::now() + std::time::Duration::from_millis(25);
+            assert_eq!(socket.acks.fires_at(deadline) == deadline, is_on_time);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn one_call_fills_every_buffer_and_the_next_takes_the_rest() {
         let [sender, receiver] = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").unwrap());
         let address = receiver.local_addr().unwrap();

@@ -441,3 +441,6 @@ async fn reload(shared: &Arc<Shared>) -> Result<bool, CredentialsError> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -97,6 +97,28 @@ async fn a_join_returns_the_seeds_identity_and_member_table() {
     .await;
 }
 
+#[tokio::test]
+async fn a_sync_does_not_wait_for_the_acknowledgement_of_the_last_one() {
+    let authority = authority();
+    let mut limited = config(&agent("seed"));
+    (limited.syncs_max, limited.sync_timeout) = (1, Duration::from_hours(1));
+    let mut seed = start_on(limited, &authority).await;
+    for name in ["first", "second"] {
+        let new = Member::start(&authority, &agent(name)).await;
+        new.transport.join(seed.address(), request(&agent(name)));
+        let token = seed
+            .wait(|event| match event {
+                Event::SyncRequested { token, .. } => Some(token),
+                _ => None,
+            })
+            .await;
+        new.transport.fall_silent();
+        seed.transport.reply(token, table(1));
+    }
+    let stats = seed.transport.stats();
+    assert_eq!((stats.syncs_answered, stats.syncs_over_limit), (0, 0));
+}
+
 /// A member table of `count` entries. `more` is false on every part, because the transport sets it.
 fn table(count: usize) -> Vec<SyncPart> {
     let members: Vec<SyncMember> = (0..count)
