@@ -13,10 +13,16 @@ use quinn::AsyncTimer;
 use swimlet_protocol::lock;
 use tokio::time::{Instant, Sleep, sleep_until};
 
+use crate::ack_delay::MAX_ACK_DELAY_MS;
+
 /// What is added to quinn's delay. A second packet is still acknowledged at once.
 const ACK_DELAY: Duration = Duration::from_millis(475);
 /// The interval at which all links send the acknowledgements that are due.
 const ACK_TICK: Duration = Duration::from_millis(100);
+const _: () = assert!(
+    ACK_TIMER.end().as_millis() + ACK_DELAY.as_millis() + ACK_TICK.as_millis()
+        < MAX_ACK_DELAY_MS as u128
+);
 /// How far ahead quinn sets the timer for an acknowledgement. If another timer is taken for it, a
 /// retransmission is late.
 const ACK_TIMER: RangeInclusive<Duration> = Duration::from_millis(15)..=Duration::from_millis(25);
