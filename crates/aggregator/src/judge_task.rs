@@ -190,7 +190,11 @@ impl JudgeTask {
         match self.dropped_signs_of_life.take() {
             Some(agents) => {
                 for agent in agents {
-                    debug!(?agent, "dropped a sign of life; collecting evidence again");
+                    let name = || self.aggregator.nodes().find(|node| node.key == agent);
+                    debug!(
+                        node = name().map(|seen| seen.node.name.as_str()),
+                        "dropped a sign of life; collecting evidence again"
+                    );
                     self.aggregator.restart_evidence(self.clock.now(), agent);
                 }
             }
