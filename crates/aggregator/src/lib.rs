@@ -5,6 +5,7 @@
 //! and serves `/v1`.
 
 mod auth;
+mod batching;
 pub mod config;
 mod connections;
 #[cfg(feature = "test-hooks")]
@@ -58,6 +59,7 @@ use crate::enrol::authority::CaManager;
 use crate::enrol::group::{CLEANERS, GroupTrust, PROBES};
 use crate::enrol::registrar::Registrar;
 use auth::Authorizer;
+pub use batching::runtime;
 #[cfg(feature = "test-hooks")]
 pub use http::authentication_only;
 use judge_task::{JudgeTask, Parts};

@@ -156,7 +156,8 @@ fn run_aggregator(flags: &ArgMatches) -> Result<(), Failure> {
     let config = AggregatorConfig::parse(&layers, errors).map_err(usage)?;
     let shown = shown(&layers);
     let log = (config.member.log_format, config.member.log_level.clone());
-    start(log, runtime()?, |shutdown| {
+    let runtime = swimlet_aggregator::runtime().map_err(|error| Failure::Run(error.into()))?;
+    start(log, runtime, |shutdown| {
         swimlet_aggregator::run(config, shown, shutdown)
     })
 }

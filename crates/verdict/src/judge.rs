@@ -28,7 +28,7 @@ use crate::api::Api;
 use crate::api_hosts::ApiHosts;
 use crate::breakers::Breakers;
 use crate::config::Config;
-use crate::constants::UNREPORTED_AFTER;
+use crate::constants::{CROWDED_ABOVE, UNREPORTED_AFTER};
 use crate::echo_health::EchoHealth;
 use crate::input::{Input, SeenShare};
 use crate::leadership::Leadership;
@@ -305,6 +305,12 @@ impl Judge {
     #[must_use]
     pub fn seen(&self) -> SeenShare {
         self.census.seen
+    }
+
+    /// Whether so many cases are open that throughput matters more than the latency of one.
+    #[must_use]
+    pub const fn has_many_cases(&self) -> bool {
+        self.census.open > CROWDED_ABOVE
     }
 
     /// Returns a snapshot of the judge's counters and gauges.
