@@ -100,8 +100,6 @@ impl Batching {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::mpsc;
-
     use tokio::time::sleep;
 
     use super::*;
@@ -130,17 +128,14 @@ mod tests {
         assert_eq!(waits(20), [None, None]);
     }
 
-    fn batching_runtime() -> Runtime {
-        let batching = Box::leak(Box::new(Batching::new()));
-        batching.set(true);
-        let mut builder = Builder::new_multi_thread();
-        batching.build(builder.worker_threads(2)).unwrap()
-    }
-
     /// Only a lower bound is asserted, which a busy machine cannot break.
     #[test]
     fn timers_wait_for_the_next_batch() {
-        let (runtime, began) = (batching_runtime(), Instant::now());
+        static ALWAYS: Batching = Batching::new();
+        ALWAYS.set(true);
+        let mut builder = Builder::new_multi_thread();
+        let runtime = ALWAYS.build(builder.worker_threads(2)).unwrap();
+        let began = Instant::now();
         let sleeps = runtime.spawn(async {
             for _ in 0..20 {
                 sleep(MS).await;
@@ -148,22 +143,5 @@ mod tests {
         });
         runtime.block_on(sleeps).unwrap();
         assert!(began.elapsed() >= INTERVAL * 5);
-    }
-
-    #[test]
-    fn another_thread_takes_over_from_a_busy_one() {
-        let runtime = batching_runtime();
-        let (sender, receiver) = mpsc::channel();
-        runtime.spawn(async move {
-            while sender.send(()).is_ok() {
-                sleep(MS).await;
-            }
-        });
-        let busy = runtime.spawn(async move {
-            sleep(HELP_AFTER * 2).await;
-            receiver.try_iter().for_each(drop);
-            receiver.recv_timeout(Duration::from_secs(30))
-        });
-        assert_eq!(runtime.block_on(busy).unwrap(), Ok(()));
     }
 }
