@@ -18,8 +18,14 @@ async fn pair() -> [(Transport, EventReceiver); 2] {
     [start(&authority, "a").await, start(&authority, "b").await]
 }
 
+async fn next(events: &mut EventReceiver) -> Option<Event> {
+    timeout(Duration::from_mins(1), events.recv())
+        .await
+        .unwrap()
+}
+
 async fn link_up(events: &mut EventReceiver) {
-    let event = events.recv().await;
+    let event = next(events).await;
     assert!(matches!(event, Some(Event::LinkUp { .. })), "{event:?}");
 }
 
@@ -36,11 +42,10 @@ async fn a_dial_waits_for_a_standing_queue() {
     let backlog = &dialler.shared.endpoints[0].backlog;
     make_standing(backlog).await;
     dialler.dial(listener.identity(), listener.local_addresses());
-    while dialler.stats().dials == 0 {
+    for _ in 0..20 {
         sleep(Duration::from_millis(1)).await;
     }
-    sleep(Duration::from_millis(50)).await;
-    assert_eq!(dialler.stats().udp_sent, 0);
+    assert_eq!((dialler.stats().dials, dialler.stats().udp_sent), (1, 0));
     backlog.record_read(false);
     link_up(&mut events).await;
 }
@@ -56,7 +61,7 @@ async fn a_standing_queue_admits_no_handshake() {
     make_standing(&bound.backlog).await;
     tokio::spawn(accept::run(shared.clone(), bound.clone()));
     dialler.dial(listener.identity(), &[bound.address]);
-    let event = events.recv().await;
+    let event = next(&mut events).await;
     assert!(matches!(event, Some(Event::DialFailed { .. })), "{event:?}");
     assert!(listener.stats().handshakes_ignored > 0);
     bound.backlog.record_read(false);
