@@ -27,8 +27,15 @@ pub(crate) static BATCHING: Batching = Batching::new();
 #[derive(Debug)]
 pub(crate) struct Batching(Mutex<State>);
 
+#[derive(Debug)]
+struct State {
+    mode: Mode,
+    /// The threads that have woken up and are not idle yet.
+    running: usize,
+}
+
 #[derive(Clone, Copy, Debug)]
-enum State {
+enum Mode {
     Off,
     /// With the latest batch, if one has begun.
     On(Option<Batch>),
@@ -50,15 +57,18 @@ pub fn runtime() -> io::Result<Runtime> {
 
 impl Batching {
     const fn new() -> Self {
-        Self(Mutex::new(State::Off))
+        Self(Mutex::new(State {
+            mode: Mode::Off,
+            running: 0,
+        }))
     }
 
     pub(crate) fn set(&self, is_on: bool) {
         let mut state = lock(&self.0);
-        *state = match *state {
-            _ if !is_on => State::Off,
-            State::Off => State::On(None),
-            on @ State::On(_) => on,
+        state.mode = match state.mode {
+            _ if !is_on => Mode::Off,
+            Mode::Off => Mode::On(None),
+            on @ Mode::On(_) => on,
         };
     }
 
@@ -66,6 +76,7 @@ impl Batching {
         builder
             .on_thread_unpark(|| self.record_wake_up(Instant::now(), thread::current().id()))
             .on_thread_park(|| {
+                self.record_idle();
                 while let Some(wait) = self.wait(Instant::now(), thread::current().id()) {
                     thread::sleep(wait);
                 }
@@ -74,18 +85,27 @@ impl Batching {
             .build()
     }
 
-    /// The thread that begins a batch also polls for the next one, so some thread always does.
+    /// The thread that begins a batch also polls for the next one. None begins while a thread is still at
+    /// work, because Tokio may let nobody take over its tasks while other threads wait here.
     fn record_wake_up(&self, now: Instant, thread: ThreadId) {
-        if let State::On(latest) = &mut *lock(&self.0)
+        let State { mode, running } = &mut *lock(&self.0);
+        *running += 1;
+        if let (Mode::On(latest), 1) = (mode, *running)
             && latest.is_none_or(|batch| now >= batch.began + INTERVAL)
         {
             *latest = Some(Batch { began: now, thread });
         }
     }
 
+    /// A new thread becomes idle once without a wake-up.
+    fn record_idle(&self) {
+        let mut state = lock(&self.0);
+        state.running = state.running.saturating_sub(1);
+    }
+
     /// The wait counts from the start of the batch, so a saturated thread never waits.
     fn wait(&self, now: Instant, thread: ThreadId) -> Option<Duration> {
-        let State::On(Some(batch)) = *lock(&self.0) else {
+        let Mode::On(Some(batch)) = lock(&self.0).mode else {
             return None;
         };
         let pause = if batch.thread == thread {
@@ -111,21 +131,41 @@ mod tests {
         let (batching, start) = (Batching::new(), Instant::now());
         let (first, second) = (thread::current().id(), thread::spawn(|| ()).thread().id());
         let waits = |ms| [first, second].map(|thread| batching.wait(start + MS * ms, thread));
-        batching.record_wake_up(start, first);
+        let run = |ms, thread| {
+            batching.record_wake_up(start + MS * ms, thread);
+            batching.record_idle();
+        };
+        run(0, first);
         assert_eq!(waits(0), [None, None], "few cases are open");
 
         batching.set(true);
-        batching.record_wake_up(start, first);
+        run(0, first);
         batching.set(true);
-        batching.record_wake_up(start + MS, second);
+        run(1, second);
         assert_eq!(waits(5), [Some(MS * 7), Some(MS * 15)]);
         assert_eq!(waits(12), [None, Some(MS * 8)]);
         assert_eq!(waits(20), [None, None]);
 
-        batching.record_wake_up(start + MS * 20, second);
+        run(20, second);
         assert_eq!(waits(20), [Some(HELP_AFTER), Some(INTERVAL)]);
         batching.set(false);
         assert_eq!(waits(20), [None, None]);
+    }
+
+    #[test]
+    fn no_thread_waits_while_another_is_behind() {
+        let (batching, start) = (Batching::new(), Instant::now());
+        let (busy, other) = (thread::current().id(), thread::spawn(|| ()).thread().id());
+        batching.set(true);
+        batching.record_wake_up(start, busy);
+        let later = start + HELP_AFTER;
+        for expected in [None, Some(INTERVAL)] {
+            batching.record_wake_up(later, other);
+            batching.record_idle();
+            assert_eq!(batching.wait(later, other), expected);
+            // The busy thread finishes.
+            batching.record_idle();
+        }
     }
 
     /// Only a lower bound is asserted, which a busy machine cannot break.
