@@ -59,7 +59,9 @@ async fn a_standing_queue_admits_no_handshake() {
     // The socket would find its own queue empty as soon as the dial arrives.
     bound.backlog = Arc::default();
     make_standing(&bound.backlog).await;
-    tokio::spawn(accept::run(shared.clone(), bound.clone()));
+    shared
+        .tasks
+        .spawn(accept::run(shared.clone(), bound.clone()));
     dialler.dial(listener.identity(), &[bound.address]);
     let event = next(&mut events).await;
     assert!(matches!(event, Some(Event::DialFailed { .. })), "{event:?}");
