@@ -7,10 +7,11 @@
 use std::io;
 use std::sync::Mutex;
 use std::thread::{self, ThreadId};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use swimlet_protocol::lock;
 use tokio::runtime::{Builder, Runtime};
+use tokio::time::Instant;
 
 use crate::load::LATE_AFTER;
 
