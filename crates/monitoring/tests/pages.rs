@@ -36,23 +36,16 @@ const ROOMS: [(&str, &str); 19] = [
 const OTHERS: [&str; 11] = [
     "ExternalNodeLivenessDetection",
     "ImagePullBackOff",
-    "KubePodCrashLooping",
     "SWIMLET_KEY",
     "apiserver_tls_handshake_errors_total",
     "kubeadm-config",
     "kubelet-config",
+    "kyverno-policies",
     "metricRelabelings",
     "musl-tools",
     "node_collector_liveness_source",
     "user_known_contact_k8s_api_server_activities",
 ];
-
-/// Kyverno's and Gatekeeper's names in the installation guide.
-const POLICY_ENGINES: &str = "kyverno-policies disallow-host-namespaces disallow-host-ports \
-    disallow-capabilities disallow-capabilities-strict disallow-host-path restrict-volume-types \
-    require-run-as-nonroot require-run-as-non-root-user require-non-root-groups disallow-selinux \
-    K8sPSPHostNetworkingPorts K8sPSPCapabilities K8sPSPHostFilesystem K8sPSPVolumeTypes \
-    K8sPSPAllowedUsers K8sPSPSELinuxV2";
 
 /// A page's text without its code, and the pieces of code in it.
 fn parts(page: &str) -> (String, Vec<&str>) {
@@ -253,7 +246,6 @@ fn is_name(code: &str) -> bool {
 #[test]
 fn names_on_the_pages_are_names_in_the_code() {
     let mut known: BTreeSet<String> = OTHERS.map(plain).into();
-    known.extend(POLICY_ENGINES.split(' ').map(plain));
     for path in [files(Path::new("")), files(Path::new(".ci"))].concat() {
         let is_text = |ending| path.extension().is_some_and(|it| it == ending);
         if ["rs", "yaml", "toml", "tpl", "go"].into_iter().any(is_text) || path.starts_with(".ci") {
