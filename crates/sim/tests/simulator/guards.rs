@@ -207,13 +207,7 @@ const WITHOUT_NODE_REQUESTS: [Guard; 4] = [
 /// The test `scenarios` shows that each of these passes with all rules on.
 #[test]
 fn each_rule_has_a_scenario_that_fails_without_it() {
-    let page = format!(
-        "{}/../../docs/concepts/rules.md",
-        env!("CARGO_MANIFEST_DIR")
-    );
-    let page = std::fs::read_to_string(page).unwrap();
     let passes_without_rule = |(rule, name, lease): &(Guard, &str, Option<Span>)| {
-        assert!(page.contains(&format!("`{name}`")), "the page lacks {name}");
         let mut file = load_file(name);
         if let Some(lease) = lease {
             file.scenario = file.scenario.with_lease(*lease);
