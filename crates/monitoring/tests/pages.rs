@@ -33,11 +33,12 @@ const ROOMS: [(&str, &str); 19] = [
 ];
 
 /// Names from other projects, and placeholders.
-const OTHERS: [&str; 11] = [
+const OTHERS: [&str; 12] = [
     "ExternalNodeLivenessDetection",
     "ImagePullBackOff",
     "SWIMLET_KEY",
     "apiserver_tls_handshake_errors_total",
+    "kube-controller-manager-arg",
     "kubeadm-config",
     "kubelet-config",
     "kyverno-policies",
