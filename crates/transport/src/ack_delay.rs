@@ -14,10 +14,9 @@ use quinn::{ConnectError, ConnectionId, Side, VarInt};
 use quinn_proto::coding::Codec;
 use quinn_proto::transport_parameters::TransportParameters;
 
-/// It covers the delay in [`crate::ack_timer`] and that of a late member's timers (RFC 9000, §18.2). It exceeds
-/// the interval between probes of a missing member, so those cause no further packets. The last packet of a
-/// sync is retransmitted this much later.
-pub(crate) const MAX_ACK_DELAY_MS: u32 = 1_100;
+/// It covers the delay of a late member's timers (RFC 9000, §18.2). It exceeds the interval between probes of a
+/// missing member, so those cause no further packets. The last packet of a sync is retransmitted this much later.
+const MAX_ACK_DELAY_MS: u32 = 1_100;
 /// The ID of `max_ack_delay`.
 const PARAMETER_ID: u32 = 0x0b;
 

@@ -153,7 +153,7 @@ pub(crate) fn bind(
     let socket = crate::udp::register(&*runtime, socket, icmp_senders.clone()).map_err(failed)?;
     #[cfg(not(target_os = "linux"))]
     let socket = quinn::Runtime::wrap_udp_socket(&*runtime, socket).map_err(failed)?;
-    let socket = SegmentingSocket::new(socket, counters, runtime.acks.clone());
+    let socket = SegmentingSocket::new(socket, counters);
     let backlog = socket.backlog.clone();
     #[cfg(feature = "test-hooks")]
     let outage = Arc::new(Outage::default());

@@ -17,7 +17,6 @@
 
 mod accept;
 mod ack_delay;
-mod ack_timer;
 mod admission;
 mod backlog;
 pub mod ca;

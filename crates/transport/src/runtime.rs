@@ -12,7 +12,8 @@ use tokio::runtime::Builder;
 use tokio::task::JoinSet;
 pub use tokio::time::Sleep;
 
-use crate::ack_timer::{AckSchedule, Timer};
+/// More threads would only wake each other: an aggregator of 5,000 nodes requests one core.
+const WORKER_THREADS_MAX: usize = 4;
 
 /// Builds a single-threaded runtime for a mostly idle process, in which several threads would wake
 /// each other for every packet.
@@ -28,6 +29,25 @@ pub fn single_threaded() -> io::Result<tokio::runtime::Runtime> {
         .build()
 }
 
+/// Builds a runtime with a worker thread for each core, but at most four. `TOKIO_WORKER_THREADS` sets another number.
+///
+/// # Errors
+/// If no file descriptor is available.
+pub fn multi_threaded() -> io::Result<tokio::runtime::Runtime> {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let is_overridden = std::env::var_os("TOKIO_WORKER_THREADS").is_some();
+    let mut builder = Builder::new_multi_thread();
+    if let Some(threads) = worker_threads(cores, is_overridden) {
+        builder.worker_threads(threads);
+    }
+    builder.enable_all().build()
+}
+
+/// `None` leaves the choice to Tokio, which reads its variable.
+fn worker_threads(cores: usize, is_overridden: bool) -> Option<usize> {
+    (!is_overridden).then(|| cores.min(WORKER_THREADS_MAX))
+}
+
 /// Returns a future that completes at `moment`.
 pub fn sleep_until(moment: Instant) -> Sleep {
     tokio::time::sleep_until(moment.into())
@@ -38,7 +58,6 @@ pub fn sleep_until(moment: Instant) -> Sleep {
 pub(crate) struct EndpointRuntime {
     /// The tasks of the endpoint and of its links.
     drivers: Mutex<JoinSet<()>>,
-    pub(crate) acks: Arc<AckSchedule>,
 }
 
 impl EndpointRuntime {
@@ -50,7 +69,7 @@ impl EndpointRuntime {
 
 impl Runtime for EndpointRuntime {
     fn new_timer(&self, at: Instant) -> Pin<Box<dyn AsyncTimer>> {
-        Box::pin(Timer::new(self.acks.clone(), at.into()))
+        TokioRuntime.new_timer(at)
     }
 
     fn spawn(&self, future: Pin<Box<dyn Future<Output = ()> + Send>>) {
@@ -69,5 +88,17 @@ impl Runtime for EndpointRuntime {
 
     fn now(&self) -> Instant {
         TokioRuntime.now()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_machine_gets_four_workers_unless_the_variable_is_set() {
+        let threads = [1, 4, 96].map(|cores| worker_threads(cores, false));
+        assert_eq!(threads, [Some(1), Some(4), Some(4)]);
+        assert_eq!(worker_threads(96, true), None);
     }
 }

@@ -13,7 +13,6 @@ use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use swimlet_protocol::lock;
 
-use crate::ack_timer::AckSchedule;
 use crate::backlog::Backlog;
 use crate::stats::Counters;
 
@@ -46,7 +45,6 @@ thread_local! {
 pub(crate) struct SegmentingSocket {
     inner: Arc<dyn AsyncUdpSocket>,
     counters: Arc<Counters>,
-    acks: Arc<AckSchedule>,
     pub(crate) backlog: Arc<Backlog>,
     /// Datagrams that did not fit in the caller's buffers. It holds at most 64 per batch (the
     /// kernel's `UDP_GRO_CNT_MAX`), because the socket is not read until this is empty.
@@ -54,15 +52,10 @@ pub(crate) struct SegmentingSocket {
 }
 
 impl SegmentingSocket {
-    pub(crate) fn new(
-        inner: Arc<dyn AsyncUdpSocket>,
-        counters: Arc<Counters>,
-        acks: Arc<AckSchedule>,
-    ) -> Self {
+    pub(crate) fn new(inner: Arc<dyn AsyncUdpSocket>, counters: Arc<Counters>) -> Self {
         Self {
             inner,
             counters,
-            acks,
             backlog: Arc::default(),
             overflow: Mutex::default(),
         }
@@ -98,9 +91,6 @@ impl SegmentingSocket {
         for datagram in batch.chunks(from.stride.max(1)) {
             if !self.is_acceptable(datagram) {
                 continue;
-            }
-            if datagram.len() == UDP_PAYLOAD_MAX {
-                self.acks.record_full_packet();
             }
             let meta = RecvMeta {
                 len: datagram.len(),
@@ -217,28 +207,11 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn only_a_full_packet_ends_the_delay_of_acknowledgements() {
-        let [sender, receiver] = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").unwrap());
-        let address = receiver.local_addr().unwrap();
-        let inner = crate::udp::register(&quinn::TokioRuntime, receiver, Arc::default()).unwrap();
-        let socket = SegmentingSocket::new(inner, Arc::default(), Arc::default());
-        for (length, is_on_time) in [(UDP_PAYLOAD_MAX - 1, false), (UDP_PAYLOAD_MAX, true)] {
-            sender.send_to(&vec![FIXED_BIT; length], address).unwrap();
-            let mut storage = [0; UDP_PAYLOAD_MAX];
-            let (mut buffers, mut metas) = ([IoSliceMut::new(&mut storage)], [RecvMeta::default()]);
-            let receive = poll_fn(|context| socket.poll_recv(context, &mut buffers, &mut metas));
-            assert_eq!(receive.await.unwrap(), 1);
-            let deadline = tokio::time::Instant::now() + std::time::Duration::from_millis(25);
-            assert_eq!(socket.acks.fires_at(deadline) == deadline, is_on_time);
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
     async fn one_call_fills_every_buffer_and_the_next_takes_the_rest() {
         let [sender, receiver] = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").unwrap());
         let address = receiver.local_addr().unwrap();
         let inner = crate::udp::register(&quinn::TokioRuntime, receiver, Arc::default()).unwrap();
-        let socket = SegmentingSocket::new(inner, Arc::default(), Arc::default());
+        let socket = SegmentingSocket::new(inner, Arc::default());
         for number in 0..40 {
             let datagram = [FIXED_BIT | number; UDP_PAYLOAD_MIN];
             sender.send_to(&datagram, address).unwrap();

@@ -1,9 +1,13 @@
 //! The counters of links between members on loopback.
 
+use std::time::Duration;
+
 use swimlet_fixtures::transport::{
     DEADLINE, Member, agent, authority, config, credentials, frame, linked, until,
 };
 use tokio::net::UdpSocket;
+use tokio::task::yield_now;
+use tokio::time::{Instant, advance, pause};
 
 /// The loss statistics for the host network must include packets that never reached the peer.
 #[tokio::test]
@@ -48,4 +52,61 @@ async fn a_link_to_a_member_that_was_starting_begins_with_loss() {
     a.link_up(&agent("b")).await;
     a.reaches(&mut b, 1).await;
     assert!(a.transport.link_stats().pop().unwrap().lost > 0);
+}
+
+/// QUIC may count the peer's delay of an acknowledgement, which is 25 ms, towards a round trip. Members must
+/// report no more than that above the path's own time.
+#[tokio::test]
+async fn the_reported_round_trip_is_within_30_ms_of_the_path() {
+    let (sender, receiver) = linked().await;
+    pause();
+    for path in [0, 80].map(Duration::from_millis) {
+        // Each sample has a weight of an eighth, so the earlier ones vanish.
+        for number in 0..100 {
+            exchange(&sender, &receiver, number, path).await;
+        }
+        let reported = sender.transport.round_trip().unwrap();
+        let expected = path.mul_f64(0.99)..=path + Duration::from_millis(30);
+        assert!(expected.contains(&reported), "{reported:?} for {path:?}");
+    }
+}
+
+/// Sends a frame that takes the time `path` to arrive, and waits for its acknowledgement. The paused clock stands
+/// still while the kernel has a packet, so the machine's load has no effect.
+async fn exchange(sender: &Member, receiver: &Member, number: u64, path: Duration) {
+    let stats = |member: &Member| member.transport.link_stats().pop().unwrap();
+    let (sender_before, receiver_before) = (stats(sender), stats(receiver));
+    receiver.transport.hold();
+    let sent = sender.transport.send(receiver.key(), &frame(number));
+    sent.unwrap();
+    spin_until("the frame is sent", || {
+        stats(sender).sent > sender_before.sent
+    })
+    .await;
+    advance(path).await;
+    receiver.transport.wake_up();
+    spin_until("the frame arrives", || {
+        stats(receiver).received > receiver_before.received
+    })
+    .await;
+    let deadline = Instant::now() + DEADLINE;
+    while stats(receiver).sent == receiver_before.sent {
+        assert!(Instant::now() < deadline, "the frame is not acknowledged");
+        advance(Duration::from_millis(1)).await;
+        yield_now().await;
+    }
+    spin_until("the acknowledgement arrives", || {
+        stats(sender).received > sender_before.received
+    })
+    .await;
+}
+
+/// Never sleeps, because an idle runtime advances its paused clock.
+#[expect(clippy::disallowed_methods, reason = "Tokio's clock is paused")]
+async fn spin_until(what: &str, done: impl Fn() -> bool) {
+    let began = std::time::Instant::now();
+    while !done() {
+        assert!(began.elapsed() < DEADLINE, "timed out waiting until {what}");
+        yield_now().await;
+    }
 }

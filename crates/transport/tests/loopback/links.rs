@@ -520,7 +520,8 @@ async fn a_shutdown_closes_links_gracefully() {
     assert_eq!(reason, LinkLoss::ClosedByPeer);
 }
 
-/// Only a lower bound is asserted, which a busy machine cannot break.
+/// Fails if either side stops announcing its `max_ack_delay`. Only a lower bound is asserted, which a busy
+/// machine cannot break.
 #[tokio::test]
 async fn an_unacknowledged_frame_causes_no_packets_within_the_probe_timeout() {
     for from_dialler in [true, false] {
@@ -542,29 +543,6 @@ async fn an_unacknowledged_frame_causes_no_packets_within_the_probe_timeout() {
         .await;
         assert!(began.elapsed() >= Duration::from_millis(1_100));
     }
-}
-
-/// Fails if quinn changes its own delay. A frame that waited for the CPU is acknowledged sooner, so one
-/// delayed acknowledgement among many is enough.
-#[tokio::test]
-async fn the_acknowledgement_of_a_frame_is_delayed() {
-    let (dialler, listener) = linked().await;
-    for number in 0..50 {
-        let before = listener.transport.stats().udp_sent;
-        let began = tokio::time::Instant::now();
-        dialler
-            .transport
-            .send(listener.key(), &frame(number))
-            .unwrap();
-        until("the frame is acknowledged", || {
-            listener.transport.stats().udp_sent > before
-        })
-        .await;
-        if began.elapsed() >= Duration::from_millis(500) {
-            return;
-        }
-    }
-    panic!("every frame was acknowledged within 500 ms");
 }
 
 #[tokio::test]
