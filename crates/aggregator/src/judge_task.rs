@@ -21,7 +21,6 @@ use tokio::time::{sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
-use super::batching::BATCHING;
 use super::history::History;
 use super::incident_report::{Mark, Marker, Report};
 use super::query::JudgeQuery;
@@ -141,7 +140,6 @@ impl JudgeTask {
             self.drain_outputs();
             self.sync_with_client();
             self.refresh_gauges();
-            BATCHING.set(self.aggregator.judge().has_many_cases());
             self.aggregator
                 .worked(clock::busy().saturating_sub(busy_before));
             let next = self.next(self.aggregator.next_wake(), &stop).await;

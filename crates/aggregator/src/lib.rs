@@ -5,7 +5,6 @@
 //! and serves `/v1`.
 
 mod auth;
-mod batching;
 pub mod config;
 mod connections;
 #[cfg(feature = "test-hooks")]
@@ -59,7 +58,6 @@ use crate::enrol::authority::CaManager;
 use crate::enrol::group::{CLEANERS, GroupTrust, PROBES};
 use crate::enrol::registrar::Registrar;
 use auth::Authorizer;
-pub use batching::runtime;
 #[cfg(feature = "test-hooks")]
 pub use http::authentication_only;
 use judge_task::{JudgeTask, Parts};
@@ -151,6 +149,15 @@ pub struct Aggregator {
     queries: mpsc::Sender<JudgeQuery>,
     /// That of nodes without a policy.
     node_mark_delay: Duration,
+}
+
+/// Builds a runtime for [`run`].
+///
+/// # Errors
+/// If no file descriptor is available.
+#[deprecated(note = "use `swimlet_transport::runtime::multi_threaded`")]
+pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
+    swimlet_transport::runtime::multi_threaded()
 }
 
 /// Runs an aggregator until shutdown. `/v1/status` reports `settings` as its configuration.

@@ -13,7 +13,7 @@ use tokio::time::interval;
 /// where a round number would always meet the same part of it.
 const SAMPLE_EVERY: Duration = Duration::from_millis(462);
 /// Several time slices of the kernel's scheduler.
-pub(crate) const LATE_AFTER: Duration = Duration::from_millis(20);
+const LATE_AFTER: Duration = Duration::from_millis(20);
 /// One thread that exhausts a limit of 500m is that late for 30% of the time. The alert
 /// `SwimletLeaderOverloaded` has the same threshold.
 const OVERLOADED_ABOVE: f64 = 0.25;

@@ -19,8 +19,8 @@ use swimlet_process::settings::{
 use swimlet_process::supervisor::Shutdown;
 use swimlet_process::terminal::out;
 use swimlet_telemetry::logs;
-use swimlet_transport::runtime::single_threaded;
-use tokio::runtime::{Builder, Runtime};
+use swimlet_transport::runtime::{multi_threaded, single_threaded};
+use tokio::runtime::Runtime;
 
 use crate::manual;
 
@@ -156,8 +156,7 @@ fn run_aggregator(flags: &ArgMatches) -> Result<(), Failure> {
     let config = AggregatorConfig::parse(&layers, errors).map_err(usage)?;
     let shown = shown(&layers);
     let log = (config.member.log_format, config.member.log_level.clone());
-    let runtime = swimlet_aggregator::runtime().map_err(|error| Failure::Run(error.into()))?;
-    start(log, runtime, |shutdown| {
+    start(log, runtime()?, |shutdown| {
         swimlet_aggregator::run(config, shown, shutdown)
     })
 }
@@ -258,10 +257,7 @@ where
 }
 
 fn runtime() -> Result<Runtime, Failure> {
-    Builder::new_multi_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| Failure::Run(error.into()))
+    multi_threaded().map_err(|error| Failure::Run(error.into()))
 }
 
 /// Checks that `subcommand` runs on `os`, a value of [`std::env::consts::OS`].
