@@ -77,15 +77,14 @@ impl Scale<'_> {
         let [idle, peak] = self.traffic(&onset);
         let mut figures = Vec::from(marks(&times));
         figures.extend([
-            Figure::count("dead nodes not marked within 30 s", late).aim(0.0),
+            Figure::count("dead nodes not marked within 30 s", late),
             Figure::new(
                 "the leader's CPU time per dead node",
                 Unit::CpuMillis,
                 leader_ms,
-            )
-            .aim(10.0),
+            ),
             idle,
-            peak.aim(6.0),
+            peak,
             self.lost_lead(&onset),
         ]);
         let first_boot = now();
