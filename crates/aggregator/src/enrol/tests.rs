@@ -1,6 +1,7 @@
 //! Enrolment, certificate renewal and CA rotation in a running mesh on loopback.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -12,7 +13,7 @@ use kube::api::{Api, Patch, PatchParams, PostParams};
 use serde_json::json;
 use swimlet_cluster::election::Timing;
 use swimlet_cluster::{
-    Clients, ElectionConfig, HeartbeatRequests, KubeClientConfig, Mode, TrustStore, trust,
+    Clients, ElectionConfig, HeartbeatRequests, KeptCa, KubeClientConfig, Mode, TrustStore, trust,
 };
 use swimlet_fixtures::wait::Poll;
 use swimlet_mesh::Event as MeshEvent;
@@ -20,6 +21,7 @@ use swimlet_protocol::name::NODE_NAME_BYTES_MAX;
 use swimlet_protocol::{Identity, Role};
 use swimlet_standin::{HollowKubelet, KubeletSpec, Options, Standin, Verb, claim_subnet};
 use swimlet_telemetry::admin::Readiness;
+use swimlet_transport::ca::Authority;
 use swimlet_transport::{Credentials, Transport};
 use swimlet_verdict::Profile;
 use temp_dir::TempDir;
@@ -27,7 +29,7 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::authority::CaManager;
+use super::authority::{CaManager, CurrentCa};
 use super::registrar::Registrar;
 use super::*;
 use crate::{self as aggregator, Aggregator};
@@ -39,7 +41,7 @@ use swimlet_member::certificate::Lifetimes;
 use swimlet_member::config::{Seed, mesh_port};
 use swimlet_member::handle::Handle;
 use swimlet_member::start::{self, Tasks};
-use swimlet_member::state::replace_file;
+use swimlet_member::state::{replace_file, wall_clock};
 
 const NAMESPACE: &str = "swimlet-system";
 const CA: &str = "swimlet-ca";
@@ -50,18 +52,16 @@ const NODES: u8 = 47;
 /// Generous, because the test machine may be busy.
 const TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Simulates a kubelet's delay in updating a mounted ConfigMap.
-const PROJECTION_INTERVAL: Duration = Duration::from_secs(3);
+/// How often the simulated kubelet updates the mounted ConfigMap.
+const PROJECTION_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Compresses three days into 15 s. Each agent renews several times during the rotation.
+/// Only the polls are shortened. Certificates and rotation stages last until a test backdates them, so
+/// none ends early on a busy machine.
 const LIFETIMES: Lifetimes = Lifetimes {
-    validity: Duration::from_secs(15),
     agent_check_interval: Duration::from_secs(1),
     secret_read_interval: Duration::from_secs(1),
-    announced: Duration::from_secs(10),
-    overlap: Duration::from_secs(17),
-    seen: Duration::from_secs(2),
-    renewed_before: Lifetimes::SHIPPED.renewed_before,
+    seen: Duration::from_secs(1),
+    ..Lifetimes::SHIPPED
 };
 
 /// A mesh with its fake API server and kubelets.
@@ -76,6 +76,8 @@ struct Cluster {
     tasks: Tasks,
     kubelets: Vec<HollowKubelet>,
     aggregators: Vec<Aggregator>,
+    /// The CA with which each aggregator signs.
+    signers: Vec<CurrentCa>,
     members: Vec<(Identity, Handle, Transport)>,
 }
 
@@ -100,6 +102,7 @@ impl Cluster {
             tasks: Tasks::new(CancellationToken::new()),
             kubelets: Vec::new(),
             aggregators: Vec::new(),
+            signers: Vec::new(),
             members: Vec::new(),
         };
         cluster.install().await;
@@ -129,11 +132,8 @@ impl Cluster {
                 let data = bundles.get(CA).await.unwrap().data.unwrap_or_default();
                 if let Some(text) = data.get(trust::CERTIFICATES) {
                     replace_file(&file, text.as_bytes()).unwrap();
-                    sleep(PROJECTION_INTERVAL).await;
-                } else {
-                    // The agents start after the first CA, so their first mount is not delayed.
-                    sleep(Duration::from_millis(50)).await;
                 }
+                sleep(PROJECTION_INTERVAL).await;
             }
         });
     }
@@ -153,6 +153,7 @@ impl Cluster {
         let store = TrustStore::new(client.clone(), NAMESPACE, CA);
         let mut ca = CaManager::new(identity.clone(), store, &dir, LIFETIMES);
         let credentials = ca.obtain().await;
+        self.signers.push(ca.current());
         let cluster = identity.cluster.clone();
         let (registrar, enrolments) = Registrar::new(&ca, client, cluster.clone(), NAMESPACE);
         self.tasks.spawn_until_stop("registrar", registrar.run());
@@ -183,23 +184,21 @@ impl Cluster {
         };
         let aggregator = aggregator::assemble(spec, &mut self.tasks).await.unwrap();
         let (handle, transport) = (aggregator.member.clone(), aggregator.transport.clone());
-        self.reload_every_second(transport.clone());
         self.members.push((identity, handle, transport));
         self.aggregators.push(aggregator);
     }
 
-    /// A transport checks its certificate file every 30 s, which is longer than one is valid here.
-    fn reload_every_second(&mut self, transport: Transport) {
-        self.tasks.spawn_until_stop("reload", async move {
-            loop {
-                sleep(Duration::from_secs(1)).await;
-                // After an error the old certificate stays in use, and the test fails when it expires.
-                let _ = transport.reload().await;
-            }
-        });
+    async fn add_node(&mut self, identity: Identity, index: u8) {
+        let (enroller, transport) = self.add_node_without_renewal(identity, index).await;
+        let renewal = enroller.renew_forever(transport);
+        self.tasks.spawn_until_stop("renewal", renewal);
     }
 
-    async fn add_node(&mut self, identity: Identity, index: u8) {
+    async fn add_node_without_renewal(
+        &mut self,
+        identity: Identity,
+        index: u8,
+    ) -> (Enroller, Transport) {
         let spec = KubeletSpec {
             zone: Some(format!("zone-{}", index % 3)),
             address: self.address(index),
@@ -225,9 +224,8 @@ impl Cluster {
         let transport = self
             .run_agent(&identity, index, credentials, kubelet.port())
             .await;
-        let renewal = enroller.renew_forever(transport);
-        self.tasks.spawn_until_stop("renewal", renewal);
         self.kubelets.push(kubelet);
+        (enroller, transport)
     }
 
     async fn run_agent(
@@ -246,7 +244,6 @@ impl Cluster {
             subscriber: self.subscriber.clone(),
         };
         let (handle, transport) = agent::assemble(spec, &mut self.tasks).await.unwrap();
-        self.reload_every_second(transport.clone());
         self.members
             .push((identity.clone(), handle, transport.clone()));
         transport
@@ -318,6 +315,81 @@ impl Cluster {
         dir
     }
 
+    fn certificate_file(&self, identity: &Identity) -> PathBuf {
+        self.dir_of(identity).join("certificate.pem")
+    }
+
+    fn certificate(&self, identity: &Identity) -> String {
+        std::fs::read_to_string(self.certificate_file(identity)).unwrap()
+    }
+
+    fn store(&self) -> TrustStore {
+        TrustStore::new(self.admin.clone(), NAMESPACE, CA)
+    }
+
+    async fn stored_ca(&self) -> KeptCa {
+        let store = self.store();
+        store.open(|_| Ok::<_, Infallible>(None)).await.unwrap()
+    }
+
+    /// Replaces a member's certificate by one of `ca` that is valid for the time `left`, and returns that.
+    fn backdate_certificate(&self, identity: &Identity, ca: &KeptCa, left: Duration) -> String {
+        let authority = Authority::from_pem(&ca.certificates, &ca.key).unwrap();
+        let until = wall_clock() + left;
+        let issued = authority.issue_between(identity, until - LIFETIMES.validity, until);
+        let issued = issued.unwrap();
+        let text = issued.certificate_pem + &issued.key_pem;
+        replace_file(&self.certificate_file(identity), text.as_bytes()).unwrap();
+        text
+    }
+
+    /// Gives every member a certificate of `ca` that is due, and waits until all use renewed ones.
+    async fn renew_all(&self, ca: &KeptCa) {
+        let identities = self.members.iter().map(|(identity, ..)| identity);
+        let left = LIFETIMES.validity / 2;
+        let backdate = |identity| (identity, self.backdate_certificate(identity, ca, left));
+        let due = Vec::from_iter(identities.map(backdate));
+        wait_until("all certificates are renewed", async || {
+            due.iter()
+                .all(|(identity, text)| self.certificate(identity) != *text)
+        })
+        .await;
+        self.reload_all().await;
+    }
+
+    /// Makes the current stage of the rotation old enough to end.
+    async fn backdate_stage(&self) {
+        let backdate = |stored: Option<&KeptCa>| {
+            let mut ca = stored.unwrap().clone();
+            let (stage, _) = ca.rotation.as_ref().unwrap().split_once(' ').unwrap();
+            ca.rotation = Some(format!("{stage} since 2000-01-01T00:00:00Z"));
+            Ok::<_, Infallible>(Some(ca))
+        };
+        self.store().open(backdate).await.unwrap();
+    }
+
+    /// Waits until the rotation is in `stage`, or over, and every member uses that stage's CAs.
+    async fn reach_stage(&self, stage: Option<&str>) -> KeptCa {
+        wait_until(&format!("the stage is {stage:?}"), async || {
+            let ca = self.stored_ca().await;
+            let is_current =
+                |signer: &CurrentCa| signer.borrow().as_ref().unwrap().pem() == ca.certificates;
+            ca.rotation.as_ref().and_then(|text| text.split(' ').next()) == stage
+                && self.signers.iter().all(is_current)
+                && std::fs::read_to_string(self.authorities()).unwrap() == ca.certificates
+        })
+        .await;
+        self.reload_all().await;
+        self.stored_ca().await
+    }
+
+    /// A transport would read its files only within 30 s.
+    async fn reload_all(&self) {
+        for (.., transport) in &self.members {
+            transport.reload().await.unwrap();
+        }
+    }
+
     /// Whether every member considers all others alive.
     async fn is_converged(&self) -> bool {
         for (_, handle, _) in &self.members {
@@ -330,23 +402,12 @@ impl Cluster {
         true
     }
 
-    /// Asserts that every CA bundle in use accepts every certificate in use.
-    fn assert_mutual_trust(&self) {
-        let read = |path: PathBuf| std::fs::read_to_string(path).unwrap();
-        let dirs = self.members.iter();
-        let dirs = dirs.map(|(identity, ..)| (identity, self.dir_of(identity)));
-        let certificates: Vec<_> = dirs
-            .clone()
-            .map(|(identity, dir)| (identity, read(dir.join("certificate.pem"))))
-            .collect();
-        let aggregators = dirs.filter(|(identity, _)| identity.role == Role::Aggregator);
-        let mut bundles: Vec<_> = aggregators
-            .map(|(_, dir)| read(dir.join("ca.pem")))
-            .collect();
-        bundles.push(read(self.authorities()));
-        for (identity, text) in &certificates {
-            for bundle in &bundles {
-                let credentials = Credentials::from_pem(text, text, bundle);
+    /// Asserts that the CAs of each bundle accept every member's certificate.
+    fn assert_trusted_by(&self, bundles: &[&KeptCa]) {
+        for (identity, ..) in &self.members {
+            let text = self.certificate(identity);
+            for bundle in bundles {
+                let credentials = Credentials::from_pem(&text, &text, &bundle.certificates);
                 let accepted = credentials.examine(identity);
                 accepted.unwrap_or_else(|error| panic!("{identity}: {error}"));
             }
@@ -400,39 +461,38 @@ async fn wait_until(what: &str, done: impl AsyncFnMut() -> bool) {
     Poll::every_ms(500, TIMEOUT).until(what, done).await;
 }
 
-/// Scenario 25: the CA is rotated once and every certificate several times. No member is declared
-/// down, no node is marked, and links stay open.
+/// Scenario 25: the CA is rotated, and every certificate is renewed in each stage. Members that are one
+/// stage apart trust each other. No member is declared down, no node is marked, and links stay open.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ca_rotation_does_not_disrupt_fifty_members() {
     let mut cluster = Cluster::start("rotation", NODES).await;
     wait_until("the mesh converges", async || cluster.is_converged().await).await;
-    let bundles = cluster.bundles();
-    let bundle = async || bundles.get(CA).await.unwrap();
-    let certificates = |bundle: &ConfigMap| bundle.data.as_ref().unwrap()["ca.crt"].clone();
-    let old = certificates(&bundle().await);
+    let old = cluster.stored_ca().await;
     cluster.failed_members(None);
     let links = cluster.links_opened();
 
     let rotate = json!({"metadata": {"annotations": {trust::ROTATE_ANNOTATION: "a test"}}});
     let params = PatchParams::default();
-    bundles
+    cluster
+        .bundles()
         .patch(CA, &params, &Patch::Merge(rotate))
         .await
         .unwrap();
-    wait_until("the old CA is removed", async || {
-        cluster.assert_mutual_trust();
-        !certificates(&bundle().await).contains(old.trim())
-    })
-    .await;
-    // Every member's certificate is valid without the old CA.
-    let new = certificates(&bundle().await);
-    for (identity, ..) in &cluster.members {
-        let file = cluster.dir_of(identity).join("certificate.pem");
-        let text = std::fs::read_to_string(file).unwrap();
-        let credentials = Credentials::from_pem(&text, &text, &new);
-        credentials.examine(identity).unwrap();
-    }
-    assert!(cluster.is_converged().await);
+    let announced = cluster.reach_stage(Some("announced")).await;
+    cluster.renew_all(&old).await;
+    cluster.backdate_stage().await;
+    let signing = cluster.reach_stage(Some("signing")).await;
+    cluster.assert_trusted_by(&[&old, &announced, &signing]);
+
+    cluster.renew_all(&old).await;
+    cluster.backdate_stage().await;
+    let new = cluster.reach_stage(None).await;
+    assert!(!new.certificates.contains(old.certificates.trim()));
+    cluster.assert_trusted_by(&[&announced, &signing, &new]);
+
+    cluster.renew_all(&new).await;
+    cluster.assert_trusted_by(&[&new]);
+    wait_until("all are alive", async || cluster.is_converged().await).await;
     assert_eq!(cluster.failed_members(None), BTreeSet::new());
     assert_eq!(cluster.node_patches(), 0);
     // The mesh occasionally opens a link to a distant member. Reconnecting all links would open
@@ -454,7 +514,7 @@ async fn long_and_duplicate_node_names_cause_no_false_positives() {
     cluster.failed_members(None);
 
     let twin = identity(Role::Agent, 5);
-    let file = cluster.dir_of(&twin).join("certificate.pem");
+    let file = cluster.certificate_file(&twin);
     let credentials = Credentials::from_files(&file, &file, cluster.authorities());
     cluster.run_agent(&twin, 105, credentials, 0).await;
     wait_until("the duplicate name is detected 200 times", async || {
@@ -474,10 +534,13 @@ async fn long_and_duplicate_node_names_cause_no_false_positives() {
 async fn an_agent_replaces_an_expired_certificate_before_its_next_check() {
     let mut cluster = Cluster::start("expiry", 0).await;
     cluster.agent_lifetimes.agent_check_interval = 2 * TIMEOUT;
-    cluster.add_node(identity(Role::Agent, 1), 1).await;
-    let (.., transport) = cluster.members.last().unwrap();
-    let first = transport.certificate_validity();
-    let is_replaced = async || transport.certificate_validity() != first;
+    let agent = identity(Role::Agent, 1);
+    let (enroller, transport) = cluster.add_node_without_renewal(agent.clone(), 1).await;
+    let ca = cluster.stored_ca().await;
+    let expiring = cluster.backdate_certificate(&agent, &ca, Duration::from_secs(3));
+    let renewal = enroller.renew_forever(transport);
+    cluster.tasks.spawn_until_stop("renewal", renewal);
+    let is_replaced = async || cluster.certificate(&agent) != expiring;
     wait_until("the certificate is replaced", is_replaced).await;
     cluster.tasks.set.shutdown().await;
     std::fs::remove_dir_all(&cluster.dir).unwrap();
