@@ -143,11 +143,13 @@ async fn broken_sync_streams_are_refused_and_the_link_stays() {
 /// still connect and exchange frames.
 #[tokio::test]
 async fn stalled_handshakes_are_bounded_and_members_unaffected() {
+    /// Long enough for a busy machine, and shorter than the 30 s after which QUIC drops these handshakes.
+    const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(25);
     let authority = authority();
     let limited = Config {
         handshakes_max: 8,
         handshakes_retry_above: 4,
-        handshake_timeout: Duration::from_secs(3),
+        handshake_timeout: HANDSHAKE_TIMEOUT,
         ..config(&agent("hub"))
     };
     let mut hub = Member::with(
@@ -174,6 +176,7 @@ async fn stalled_handshakes_are_bounded_and_members_unaffected() {
     let c = Member::start(&authority, &agent("c")).await;
     c.dial(&hub);
     hub.link_up(&agent("c")).await;
+    tokio::time::pause();
     until("the stalled handshakes time out", || {
         hub.transport.stats().handshakes_stalled == 4
     })
