@@ -3,7 +3,7 @@ apiVersion: batch/v1
 kind: Job
 metadata: {name: strict, namespace: default}
 spec:
-  podFailurePolicy: {rules: [{action: Ignore, onPodConditions: [{type: DisruptionTarget}]}]}
+  podFailurePolicy: {rules: [{action: Ignore, onPodConditions: [{type: DisruptionTarget, status: "True"}]}]}
   template: {spec: {restartPolicy: Never, containers: [{name: c, image: trainer}]}}
 ---
 apiVersion: batch/v1
@@ -14,7 +14,7 @@ spec:
   completions: 2
   parallelism: 2
   backoffLimit: 0
-  podFailurePolicy: {rules: [{action: Ignore, onPodConditions: [{type: DisruptionTarget}]}]}
+  podFailurePolicy: {rules: [{action: Ignore, onPodConditions: [{type: DisruptionTarget, status: "True"}]}]}
   template:
     metadata: {labels: {app: gang}}
     spec:
@@ -42,7 +42,7 @@ spec:
   completionMode: Indexed
   completions: 8
   parallelism: 8
-  podFailurePolicy: {rules: [{action: Ignore, onPodConditions: [{type: DisruptionTarget}]}]}
+  podFailurePolicy: {rules: [{action: Ignore, onPodConditions: [{type: DisruptionTarget, status: "True"}]}]}
   template: {spec: {restartPolicy: Never, containers: [{name: c, image: trainer}]}}
 ---
 apiVersion: batch/v1

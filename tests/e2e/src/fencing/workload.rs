@@ -174,7 +174,8 @@ fn controller(kind: Kind, name: &str, mut pod: Value) -> Value {
     let metadata = json!({"name": name});
     if kind == Kind::Job {
         pod["spec"]["restartPolicy"] = json!("Never");
-        let rule = json!({"action": "Ignore", "onPodConditions": [{"type": "DisruptionTarget"}]});
+        let disrupted = json!({"type": "DisruptionTarget", "status": "True"});
+        let rule = json!({"action": "Ignore", "onPodConditions": [disrupted]});
         let spec =
             json!({"backoffLimit": 0, "podFailurePolicy": {"rules": [rule]}, "template": pod});
         return json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": metadata, "spec": spec});
