@@ -3,8 +3,7 @@
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
-use k8s_openapi::api::core::v1::{ConfigMap, Node as ApiNode, ServiceAccount};
+use k8s_openapi::api::core::v1::{Node as ApiNode, ServiceAccount};
 use kube::ResourceExt;
 use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
@@ -17,8 +16,6 @@ use crate::release::Release;
 
 const CONTROL_PLANE_LABEL: &str = "node-role.kubernetes.io/control-plane";
 const ZONES: [&str; 3] = ["zone-a", "zone-b", "zone-c"];
-/// Leaves a kubelet time to act on one annotation before the next.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The chart's `mode`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -134,9 +131,6 @@ impl World {
         .await
         .unwrap();
         self.cordon_workers(false).await;
-        if release.tree != Release::current().tree {
-            self.deliver_ca().await;
-        }
         let with_agent = ["get", "nodes", "-o=name", "-l=swimlet.dev/agent!=false"];
         let with_agent = self.control_plane.kubectl(&with_agent).await.unwrap();
         eventually(3 * SOON, "the agents to be ready", async || {
@@ -176,32 +170,5 @@ impl World {
                 .await
                 .unwrap();
         }
-    }
-
-    /// The agents of 0.1.0 start without the CA. A kubelet refreshes their volume about once a minute,
-    /// or when the pod changes, so an annotation spares the upgrade tests that minute.
-    async fn deliver_ca(&self) {
-        let maps = Api::<ConfigMap>::namespaced(self.client.clone(), NAMESPACE);
-        let ca = async || Ok(maps.get("swimlet-ca").await?.data);
-        eventually(2 * SOON, "the CA", ca).await.unwrap();
-        let delivered = async || -> Result<Option<()>> {
-            let mut waiting = Vec::new();
-            for pod in self.pods(Role::Agent).await? {
-                if !super::workloads::is_ready(&pod) {
-                    let seen = json!({ "example.test/refresh": pod.resource_version() });
-                    self.patch_pod(&pod, json!({ "metadata": { "annotations": seen } }))
-                        .await?;
-                    waiting.push(pod.name_any());
-                }
-            }
-            if !waiting.is_empty() {
-                tokio::time::sleep(REFRESH_INTERVAL).await;
-            }
-            ensure!(waiting.is_empty(), "{waiting:?} are not Ready");
-            Ok(Some(()))
-        };
-        eventually(2 * SOON, "the agents to enrol", delivered)
-            .await
-            .unwrap();
     }
 }

@@ -111,7 +111,7 @@ impl World {
         self.set_image(role, node, &Release::current().image).await;
     }
 
-    pub(super) async fn patch_pod(&self, pod: &Pod, patch: Value) -> Result<Pod> {
+    async fn patch_pod(&self, pod: &Pod, patch: Value) -> Result<Pod> {
         let (name, patch) = (pod.name_any(), Patch::Strategic(patch));
         Ok(self
             .own_pods()
