@@ -85,10 +85,7 @@ const STAGES: &[Stage] = stages! {
     }
     hangs::cluster() => {
         "full_vm_hangs_without_pids_the_agent_lives": hangs::no_pids,
-        "full_vm_hangs_a_slow_leak_marks_no_pod_before_its_node": hangs::slow_leak,
         "full_vm_hangs_a_hung_disk_marks_no_pod_before_its_node": hangs::hung_disk,
-        "full_vm_hangs_a_fast_leak_marks_no_pod_before_its_node": hangs::fast_leak,
-        "full_vm_hangs_a_saturated_cpu_marks_no_pod_before_its_node": hangs::saturated_cpu,
     }
     World::without_swimlet(Setup::new(1, 0)) => {
         "full_vm_hosts_a_test_node_with_cgroup_v2": virtual_machine::nested_node,

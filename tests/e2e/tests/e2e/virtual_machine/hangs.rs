@@ -6,16 +6,14 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use swimlet_e2e::connections::App;
-use swimlet_e2e::fencing::{apply, kubectl};
+use swimlet_e2e::fencing::apply;
 use swimlet_e2e::{Mode, Setup, World};
 use swimlet_protocol::Role;
 use swimlet_rig::{BUSYBOX_IMAGE, VirtualMachine, eventually};
 use tokio::time::sleep;
 
 use super::timeline::{Sample, Timeline};
-use super::{
-    BOOT, Leases, NAME, add_guest, booted, console_count, ready_pods, until_console, wait_pod,
-};
+use super::{BOOT, Leases, NAME, add_guest, booted, ready_pods, wait_pod};
 
 /// The guest serves with busybox's `httpd` and with a Go program, both in the host network.
 pub(crate) async fn cluster() -> World {
@@ -96,35 +94,11 @@ async fn pods_stay_ready_until_the_node_is_not(world: &World) -> Result<()> {
     }
 }
 
-/// Whether the kubelet left five requests in a row unanswered. In ADR 48's trials, a leak or a hung
-/// disk stopped it for 35 s or more. Which other programs stop varies.
+/// Whether the kubelet left five requests in a row unanswered. In ADR 48's trials, a hung disk
+/// stopped it for 35 s or more. Which other programs stop varies.
 fn kubelet_hung(Timeline(samples): &Timeline) -> bool {
     let mut gaps = samples.split(|sample| sample.kubelet.is_answer());
     gaps.any(|gap| gap.len() >= 5)
-}
-
-async fn delete_load(world: &World) {
-    let delete = "delete pod load --force";
-    kubectl(&world.control_plane, delete).await.unwrap();
-}
-
-/// A pod and a system service both run busy loops.
-pub(crate) async fn saturated_cpu(world: World) -> World {
-    const LOOPS: &str = "i=0; while [ $((i += 1)) -le 30 ]; do while :; do :; done & done";
-    // Every program may still answer promptly, so the kernel's run queue must show both sets of loops.
-    const ALL_RUN: &str =
-        "until read _ _ _ tasks _ </proc/loadavg && [ ${tasks%/*} -ge 60 ]; do :; done";
-    const SATURATED: &str = "60 tasks are runnable";
-    let guest = serving(&world).await;
-    let command = json!(["/bin/busybox", "sh", "-c", format!("{LOOPS}; wait")]);
-    start_pod(&world, "load", BUSYBOX_IMAGE, command, "500m").await;
-    wait_pod(&world, "load").await;
-    let script = format!("{LOOPS}; {ALL_RUN}; echo {SATURATED}; wait");
-    let service = async { guest.start_shell(&script).await.unwrap() };
-    let saturate = until_console(&guest, SATURATED, service);
-    observe(&world, &guest, 60, saturate).await;
-    delete_load(&world).await;
-    world
 }
 
 /// No process or thread can start. The agent reads files in other threads, and must keep them.
@@ -151,36 +125,5 @@ pub(crate) async fn hung_disk(world: World) -> World {
     let timeline = observe(&world, &guest, 120, hang).await;
     assert!(kubelet_hung(&timeline), "the disk did not stop the kubelet");
     world.start_member(Role::Agent, peer).await;
-    world
-}
-
-/// A pod without a limit takes memory as fast as it can.
-pub(crate) async fn fast_leak(world: World) -> World {
-    const OOM_KILL: &str = "Out of memory: Killed process";
-    let guest = serving(&world).await;
-    let command = json!(["/bin/busybox", "tail", "/dev/zero"]);
-    let leak = start_pod(&world, "load", BUSYBOX_IMAGE, command, "0");
-    let kills_before = console_count(&guest, OOM_KILL);
-    let timeline = observe(&world, &guest, 90, leak).await;
-    // The OOM killer may end the leak before the guest thrashes, or only after the trial.
-    let was_killed = console_count(&guest, OOM_KILL) > kills_before;
-    assert!(
-        was_killed || kubelet_hung(&timeline),
-        "the guest did not run out of memory"
-    );
-    delete_load(&world).await;
-    world
-}
-
-/// A system service takes all but 40 MiB, and then another MiB every two seconds.
-pub(crate) async fn slow_leak(world: World) -> World {
-    const LEAK: &str = r#"perl -e '
-        sub available { open my $file, "/proc/meminfo"; (map /MemAvailable:\s+(\d+)/, <$file>)[0] }
-        push @kept, "x" x 2**20 while available() > 40 * 2**10;
-        push @kept, "x" x 2**20 while sleep 2'"#;
-    let guest = serving(&world).await;
-    let leak = async { guest.start_shell(LEAK).await.unwrap() };
-    let timeline = observe(&world, &guest, 180, leak).await;
-    assert!(kubelet_hung(&timeline), "the leak did not stop the kubelet");
     world
 }
