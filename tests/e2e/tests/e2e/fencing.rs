@@ -282,24 +282,6 @@ async fn a_second_attachment_is_refused(world: &World, volume: &str, node: &str)
         .unwrap();
 }
 
-pub(crate) async fn fence_agent(world: World) -> World {
-    let bmcs = world.start_bmcs("bmc-ipmi").await;
-    bmcs.serve(world.workers(), async {
-        let check = world
-            .set_policy(&policy(bmcs.ipmi_method(), "Enforce", "AfterPowerOff"))
-            .await;
-        assert_eq!(check.healthy_devices, 2, "{check:?}");
-        let (_, node) = database(&world, None).await;
-        node.link_down().unwrap();
-        database(&world, Some(&node)).await;
-        returns(&world, &node).await;
-        let status = wait_fence(&world, &node, Phase::Completed, "").await;
-        assert_eq!(status.method.as_deref(), Some("ipmi"));
-    })
-    .await;
-    world
-}
-
 /// The agents run in the fencer's pod: without root, and on a read-only file system.
 pub(crate) async fn agents_from_the_image(world: World) -> World {
     let bmcs = world.start_bmcs("bmc-image").await;

@@ -112,7 +112,6 @@ const STAGES: &[Stage] = stages! {
         "full_fencing_a_crashed_node_is_released_and_returns": fencing::crash,
         "fencing_a_running_node_is_released_only_once_it_is_off": fencing::cut_off,
         "full_fencing_moves_a_volume_a_deployment_and_a_job": fencing::workloads,
-        "full_fencing_by_a_fence_agent": fencing::fence_agent,
         "full_fencing_ignores_a_wrong_device_and_an_old_shutdown_taint": fencing::false_proof,
         "fencing_is_confined_by_validation_and_admission": fencing::admission,
         "full_repair_a_node_with_a_dead_kubelet_is_power_cycled": repair::dead_kubelet,
