@@ -1,7 +1,7 @@
 //! Runs every scenario file, with one test per seed.
 //!
-//! `SWIMLET_SIM_SEEDS=20` overrides the number of seeds. A failing test prints the command that
-//! reproduces it.
+//! `SWIMLET_SIM_SEEDS=20` overrides the number of seeds, and `SWIMLET_SIM_FIRST_SEED` the first, which
+//! is 1. A failing test prints the command that reproduces it.
 
 #![allow(
     clippy::expect_used,
@@ -42,6 +42,9 @@ fn main() -> ExitCode {
     let seeds: Option<u64> = std::env::var("SWIMLET_SIM_SEEDS")
         .ok()
         .map(|text| text.parse().expect("SWIMLET_SIM_SEEDS is a number"));
+    let first_seed: u64 = std::env::var("SWIMLET_SIM_FIRST_SEED").map_or(1, |text| {
+        text.parse().expect("SWIMLET_SIM_FIRST_SEED is a number")
+    });
     let mut trials = vec![
         Trial::test("each_row_has_a_scenario", each_row_has_a_scenario),
         Trial::test("the_page_names_each_scenario", page_and_files_agree),
@@ -74,7 +77,7 @@ fn main() -> ExitCode {
             standard.expects = scenario.expects.iter().filter_map(as_permission).collect();
             variants.push((format!("{name}::default_leases"), standard));
         }
-        for seed in 1..=seeds.unwrap_or(scenario.seeds.into()) {
+        for seed in first_seed..first_seed + seeds.unwrap_or(scenario.seeds.into()) {
             for (name, variant) in &variants {
                 let is_variant = variant.topology != scenario.topology;
                 let mut file = file.clone();
