@@ -64,7 +64,8 @@ macro_rules! stages {
 }
 
 /// The longest stages come first. swimlet delays marking a node that fails for the third time, so
-/// the scenarios of a stage spread their failures over its workers.
+/// the scenarios of a stage spread their failures over its workers. `.ci/full` assigns a stage to a
+/// part by the name of its first scenario.
 const STAGES: &[Stage] = stages! {
     echo::cluster_with_cleaner(Setup::new(5, 0)) => {
         "full_an_ordinary_week_does_no_harm_and_a_crash_still_fails_over": week::ordinary,

@@ -1,4 +1,7 @@
 //! Runs scenarios: those of one stage in order on one cluster, and stages side by side.
+//!
+//! `SWIMLET_E2E_STAGES` selects whole stages, and `SWIMLET_E2E_SKIP_STAGES` leaves them out. Each lists
+//! prefixes of the name of a stage's first scenario, separated by spaces.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
@@ -46,7 +49,12 @@ type Selected = Vec<(&'static Scenario, SyncSender<Result<(), Failed>>)>;
 pub(crate) fn run(stages: &'static [Stage]) -> ExitCode {
     let mut arguments = Arguments::from_args();
     let (mut trials, mut queue) = (Vec::new(), Vec::new());
+    let wanted = prefixes("SWIMLET_E2E_STAGES", stages);
+    let skipped = prefixes("SWIMLET_E2E_SKIP_STAGES", stages);
     for stage in stages {
+        if stage.matches(&skipped) || !(wanted.is_empty() || stage.matches(&wanted)) {
+            continue;
+        }
         let mut selected = Selected::new();
         for scenario in stage.scenarios {
             let (sender, result) = sync_channel(1);
@@ -72,6 +80,20 @@ pub(crate) fn run(stages: &'static [Stage]) -> ExitCode {
         threads.spawn(move || start_stages(threads, queue, clusters));
         libtest_mimic::run(&arguments, trials).exit_code()
     })
+}
+
+/// Reads the prefixes in `variable`. Each must match a stage, so that a renamed one is noticed.
+fn prefixes(variable: &str, stages: &[Stage]) -> Vec<String> {
+    let text = std::env::var(variable).unwrap_or_default();
+    let prefixes = Vec::from_iter(text.split_whitespace().map(String::from));
+    for prefix in &prefixes {
+        let alone = std::slice::from_ref(prefix);
+        assert!(
+            stages.iter().any(|stage| stage.matches(alone)),
+            "{variable}: no stage's first scenario has a name that starts with {prefix}"
+        );
+    }
+    prefixes
 }
 
 /// Starts one stage after the other, each when the machine has room for it.
@@ -116,6 +138,11 @@ fn clusters_at_once() -> usize {
 }
 
 impl Stage {
+    fn matches(&self, prefixes: &[String]) -> bool {
+        let first = self.scenarios[0].name;
+        prefixes.iter().any(|prefix| first.starts_with(prefix))
+    }
+
     /// Drops `starting` when its first cluster has started, or failed to.
     fn play(&self, selected: Selected, starting: SyncSender<()>) {
         /// A start takes both cores for a while, so a restart after a failure waits its turn too.
