@@ -1,6 +1,24 @@
 //! The rules that mark a node, with the names and in the order of docs/concepts/rules.md.
 //!
 //! They read nothing but [`Facts`]. A mark that is due must still pass the rules in [`holds`].
+//!
+//! # Rare waits
+//!
+//! A kubelet is silent once a request has gone unanswered for its [`Wait`], and for at least
+//! twice the slowest recent echo, while other kubelets answered later requests. Silence counts only
+//! for a request that the kubelet was bound to answer: through a running agent container from kubelet
+//! 1.34, or through its Node. A request that failed never counts, not even for other nodes in a mass
+//! failure. The wait overlaps with the failure threshold or the grace period, and the later end counts.
+//!
+//! When an API server dies, a healthy kubelet's watch can stall for 45 s, so that it sees no request.
+//! The full wait therefore applies when several reachable nodes do not echo. For 50 s after an API
+//! server is lost, an unreachable node gets the API-loss wait instead of the breaker, no-witness and
+//! full waits. If an unreachable node has also echoed, which shows a partition, the deaf-watch wait
+//! replaces every wait.
+//!
+//! After an announced shutdown, repeated reboots do not lengthen the threshold, and a circuit breaker
+//! imposes the breaker wait. The announcement ends when the kubelet withdraws it, reverts a mark, or
+//! still runs 15 minutes later.
 
 pub(crate) mod holds;
 

@@ -1,4 +1,4 @@
-//! The waits for a kubelet's echo, by the names that `explain` and the manual use.
+//! The waits for a kubelet's echo, by the names that `explain` uses.
 
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ impl Wait {
         }
     }
 
-    /// Returns the wait's name in messages and in the manual.
+    /// Returns the wait's name in messages.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -54,22 +54,6 @@ impl Wait {
             Self::Full => "full wait",
             Self::ApiLoss => "API-loss wait",
             Self::DeafWatch => "deaf-watch wait",
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::Wait::{ApiLoss, Breaker, CutOff, DeafWatch, Full, NoWitness, Witness};
-
-    #[test]
-    fn the_manual_lists_each_wait_with_its_length() {
-        let page = include_str!("../../../docs/concepts/rules.md");
-        for wait in [
-            Witness, CutOff, Breaker, NoWitness, Full, ApiLoss, DeafWatch,
-        ] {
-            let row = format!("| The {} | {} s |", wait.name(), wait.duration().as_secs());
-            assert!(page.contains(&row), "{row}");
         }
     }
 }

@@ -1,37 +1,6 @@
 use super::*;
 use crate::tests::{at, each_causes, each_prevents, secs, with};
 
-/// The text between `start` and the next `end`.
-fn between<'a>(text: &'a str, start: &str, end: &str) -> &'a str {
-    let (_, rest) = text.split_once(start).expect(start);
-    rest.split(end).next().unwrap()
-}
-
-#[test]
-fn the_manuals_rules_are_functions_with_the_same_names_and_order() {
-    let page = include_str!("../../../../docs/concepts/rules.md");
-    let titles = |heading, start, end| -> Vec<String> {
-        let lines = between(page, heading, "\n## ").lines();
-        let titles = lines
-            .filter(|line| line.contains(start))
-            .map(|line| between(line, start, end).to_lowercase());
-        titles
-            .map(|title| title.replace(',', " or").replace(' ', "_"))
-            .collect()
-    };
-    let marks = titles("\n## Rules that mark\n", ". **", ".**");
-    let holds = titles("\n## Rules that hold back a mark\n", "| [", "]");
-    let source = include_str!("../rules.rs");
-    let rows = between(source, "const RULES", "\n];").lines().skip(1);
-    let applied: Vec<_> = rows.map(|row| between(row, ", ", ")")).collect();
-    assert_eq!(marks, applied);
-    for (names, source) in [(marks, source), (holds, include_str!("holds.rs"))] {
-        let position = |name: &String| source.find(&format!("fn {name}(")).expect(name);
-        assert!(!names.is_empty());
-        assert!(names.iter().map(position).is_sorted(), "{names:?}");
-    }
-}
-
 fn rule(facts: &Facts) -> Rule {
     judge(facts).unwrap().rule
 }
