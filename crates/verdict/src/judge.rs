@@ -309,6 +309,7 @@ impl Judge {
 
     /// Whether so many cases are open that throughput matters more than the latency of one.
     #[must_use]
+    #[deprecated(note = "the aggregator no longer uses it")]
     pub const fn has_many_cases(&self) -> bool {
         self.census.open > CROWDED_ABOVE
     }

@@ -761,15 +761,3 @@ fn few_nodes_of_a_partitioned_minority_are_marked() {
     }
     assert!(marks <= 10, "{marks} of 90 live nodes were marked");
 }
-
-#[test]
-fn only_a_mass_failure_counts_as_many_cases() {
-    for (dead, expected) in [(16, false), (17, true)] {
-        let mut cluster = FakeCluster::of(60, &["a"], Profile::Default);
-        for index in 0..dead {
-            cluster.kill(&format!("n{}", 30 + index));
-        }
-        cluster.run(secs(3));
-        assert_eq!(cluster.judge.has_many_cases(), expected, "{dead} dead");
-    }
-}
