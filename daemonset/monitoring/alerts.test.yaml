@@ -1202,7 +1202,7 @@ tests:
               cluster: "east"
             exp_annotations:
               summary: "More than 10% of the nodes lack proof of life at once"
-              description: "swimlet assumes a shared cause, such as the API server, its load balancer or failing heartbeat requests, and does not mark the nodes for it. Nodes that answer neither their peers nor a heartbeat request are still marked."
+              description: "swimlet assumes a shared cause, such as the API server, its load balancer or failing heartbeat requests, and delays marking the nodes whose pods may still serve. Run kubectl swimlet doctor to see which check fails on which nodes."
               runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletmanycutofffromapi"
   - name: "SwimletManyCutOffFromApi: only a follower counts one"
     interval: 30s
@@ -1231,7 +1231,7 @@ tests:
               cluster: "east"
             exp_annotations:
               summary: "More than 10% of the nodes lack proof of life at once"
-              description: "swimlet assumes a shared cause, such as the API server, its load balancer or failing heartbeat requests, and does not mark the nodes for it. Nodes that answer neither their peers nor a heartbeat request are still marked."
+              description: "swimlet assumes a shared cause, such as the API server, its load balancer or failing heartbeat requests, and delays marking the nodes whose pods may still serve. Run kubectl swimlet doctor to see which check fails on which nodes."
               runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletmanycutofffromapi"
   - name: "SwimletManyCutOffFromApi: it happened before the first scrape"
     interval: 30s

@@ -323,8 +323,9 @@ const fn condition_to_resume(rule: Rule) -> Option<&'static str> {
              after BREAKER_SILENCE."
         }
         Rule::SharedCause => {
-            "Enough of the other nodes have proof of life again. A host that sends no packet is \
-             exempt after SILENCE."
+            "Enough of the other nodes have proof of life again, or its kubelet ignores requests for \
+             ten minutes. A node that has lost both its agent and its kubelet is exempt, and so is a \
+             host that sends no packet after SILENCE."
         }
         Rule::Hold => {
             "The hold expires, or you remove it with `kubectl annotate node NODE \

@@ -56,7 +56,7 @@ const fn message(notice: &Notice) -> &'static str {
             "Node was deleted but its host is still running; restart its kubelet or shut it down"
         }
         Notice::ApiCutOffMany { .. } => {
-            "many nodes lack proof of life at once; assuming a shared cause and not marking them"
+            "many nodes lack proof of life at once; assuming a shared cause and delaying the marks of those that may still serve"
         }
         Notice::UnsafeLeases => {
             "kubelets renew Leases less often than kube-controller-manager expects; healthy nodes \

@@ -61,7 +61,7 @@ pub struct Status {
     /// Circuit breakers that have tripped. All but `covered-by-none` restrict which nodes are
     /// marked; `share` is a pool's `maxMarked`.
     pub brakes: Vec<String>,
-    /// How many nodes lack proof of life from a shared cause, and are not marked for it; null
+    /// How many nodes lack proof of life from a shared cause, marked or not; null
     /// unless there is one.
     pub shared_cause: Option<u64>,
     /// The state of its Kubernetes client.

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::report::{Bounds, Exemption, Failure, Rule, Tally, Violation};
-use crate::truth::{Cluster, Held, Node, NodeRequests};
+use crate::shared_cause::SharedCause;
+use crate::truth::{Cluster, Held, Kubelet, Node, NodeRequests};
 use crate::{GRACE, MARKED_WITHIN, MARKED_WITHIN_OVERLAP, RENEWAL};
 
 /// A failure that begins within this time of another fault's end counts as overlapping with it.
@@ -21,6 +22,7 @@ pub struct Checker {
     nodes: Vec<History>,
     api_server_lost: Option<Duration>,
     has_slow_leases: bool,
+    shared_cause: SharedCause,
     /// When each fault of the history was last in effect, by its ID.
     faults: BTreeMap<u64, Duration>,
     failures: Vec<Failure>,
@@ -43,6 +45,8 @@ struct History {
     are_requests_refused: bool,
     /// See [`Checker::set_node_requests`].
     through_node: NodeRequests,
+    /// See [`Checker::set_kubelet`].
+    kubelet: Kubelet,
     /// When its kubelet last worked while no detector could know that.
     looked_dead: Option<Duration>,
     /// Whether it is open if the kubelet could renew in the latest interval.
@@ -75,12 +79,22 @@ impl Checker {
         if cluster.api_server_lost {
             self.api_server_lost = Some(before);
         }
-        let shared_cause = has_shared_cause(cluster, &self.nodes);
+        let routes = self.nodes.iter().map(|history| history.through_node);
+        self.shared_cause.observe(now, cluster, routes);
         let mut violations = Vec::new();
         for (index, node) in cluster.nodes.iter().enumerate() {
             self.nodes[index].record(before, now, node, self.has_slow_leases);
             let has_shut_down = self.nodes[index].has_shut_down(node);
-            let through_node = self.nodes[index].through_node;
+            let History {
+                through_node,
+                kubelet,
+                outage,
+                ..
+            } = self.nodes[index];
+            let lasted = outage.map_or(Duration::ZERO, |outage| now.saturating_sub(outage.began));
+            let shared_cause = self
+                .shared_cause
+                .excuses(node, through_node, kubelet, lasted);
             let exemption = clock_stops(cluster, node, through_node, shared_cause).filter(|why| {
                 !has_shut_down || matches!(why, Exemption::Paused | Exemption::NoWriter)
             });
@@ -116,6 +130,13 @@ impl Checker {
     pub fn set_node_requests(&mut self, node: usize, requests: NodeRequests) {
         if let Some(history) = self.nodes.get_mut(node) {
             history.through_node = requests;
+        }
+    }
+
+    /// Sets the state of a node's kubelet. A shared cause excuses fewer failures of one that is down.
+    pub fn set_kubelet(&mut self, node: usize, kubelet: Kubelet) {
+        if let Some(history) = self.nodes.get_mut(node) {
+            history.kubelet = kubelet;
         }
     }
 
@@ -314,10 +335,7 @@ fn clock_stops(
     let exemptions = [
         (cluster.paused || node.on_hold, Exemption::Paused),
         (!cluster.can_write, Exemption::NoWriter),
-        (
-            shared_cause && node.may_share_a_cause(through_node),
-            Exemption::SharedCause,
-        ),
+        (shared_cause, Exemption::SharedCause),
         (node.must_keep_lease, Exemption::KeepsLease),
         (
             !node.can_be_asked && !through_node.silence_counts && !node.fails_visibly,
@@ -326,13 +344,4 @@ fn clock_stops(
     ];
     let mut exemptions = exemptions.into_iter();
     exemptions.find_map(|(applies, why)| applies.then_some(why))
-}
-
-/// A node without an agent pod never has proof of life, so it counts only while its kubelet fails.
-fn has_shared_cause(cluster: &Cluster, histories: &[History]) -> bool {
-    let counts = |node: &Node| node.exists && (node.has_agent_pod || node.can_renew == Held::Never);
-    let nodes = || (cluster.nodes.iter().zip(histories)).filter(|(node, _)| counts(node));
-    let shares = |(node, history): &(&Node, &History)| node.may_share_a_cause(history.through_node);
-    let affected = nodes().filter(shares).count();
-    affected >= 3 && affected * 10 > nodes().count()
 }

@@ -52,6 +52,7 @@
 
 mod checker;
 mod report;
+mod shared_cause;
 mod truth;
 
 #[cfg(test)]
@@ -61,7 +62,7 @@ use std::time::Duration;
 
 pub use checker::Checker;
 pub use report::{Bounds, Count, Exemption, Failure, Rule, Tally, Violation};
-pub use truth::{Cluster, Held, Node, NodeRequests};
+pub use truth::{Cluster, Held, Kubelet, Node, NodeRequests};
 
 /// How long a single fault may go unmarked: a kubelet caches a denial for 30 s, then [`GRACE`] follows.
 pub const MARKED_WITHIN: Duration = Duration::from_secs(85);

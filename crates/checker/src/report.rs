@@ -28,7 +28,8 @@ pub enum Exemption {
     Paused,
     /// No aggregator could write.
     NoWriter,
-    /// More than a tenth of the nodes, and at least three, lacked proof of life together.
+    /// More than a tenth of the nodes, and at least three, lacked proof of life together, and the node's
+    /// pods may still have served. It lasts ten minutes at most for a kubelet that can be asked.
     SharedCause,
     /// Leases are slow, and `doctor` says that the node must keep its Lease.
     KeepsLease,

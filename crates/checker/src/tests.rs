@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::{Bounds, Checker, Cluster, Exemption, Held, Node, NodeRequests, Rule};
+use crate::{Bounds, Checker, Cluster, Exemption, Held, Kubelet, Node, NodeRequests, Rule};
 
 const CRASHED: Node = Node {
     can_renew: Held::Never,
@@ -166,6 +166,32 @@ fn a_shared_cause_needs_three_nodes_and_spares_no_silent_node_that_can_be_asked(
     let mut run = Run::with(CRASHED);
     run.cluster.nodes[1..9].fill(KUBELET_DEAD);
     assert_eq!(run.pass(86), [Rule::NotLater]);
+}
+
+#[test]
+fn a_shared_cause_excuses_a_dead_kubelet_only_while_its_pods_may_serve() {
+    for (kubelet, failed, overdue) in [
+        (Kubelet::Runs, 3, 0),
+        (Kubelet::DownWithoutApi, 3, 0),
+        (Kubelet::Down, 10, 10),
+        (Kubelet::Down, 11, 0),
+        (Kubelet::DownWithAgent, 11, 11),
+    ] {
+        let mut run = Run::new();
+        run.cluster.nodes[..failed].fill(KUBELET_DEAD);
+        (0..failed).for_each(|node| run.checker.set_kubelet(node, kubelet));
+        assert_eq!(run.pass(86).len(), overdue, "{kubelet:?} on {failed}");
+    }
+}
+
+#[test]
+fn a_shared_cause_outlasts_marks_and_excuses_ten_minutes() {
+    let mut run = Run::new();
+    run.cluster.nodes[..3].fill(KUBELET_DEAD);
+    assert_eq!(run.pass(50), []);
+    run.cluster.nodes[0].is_unknown = true;
+    assert_eq!(run.pass(549 + 85), []);
+    assert_eq!(run.pass(1), [Rule::NotLater; 2]);
 }
 
 #[test]

@@ -69,6 +69,21 @@ pub struct NodeRequests {
     pub silence_counts: bool,
 }
 
+/// The state of a kubelet's process, and what its agent shows of the host meanwhile.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Kubelet {
+    /// It ran at some time, whether or not it reached the API server.
+    #[default]
+    Runs,
+    /// It was dead or hung. Its agent answered, and reached the API server.
+    Down,
+    /// It was dead or hung. Its agent answered, but did not reach the API server.
+    DownWithoutApi,
+    /// It was dead or hung, and its agent did not answer.
+    DownWithAgent,
+}
+
 impl Node {
     /// A node with an agent on which nothing is wrong.
     pub const HEALTHY: Self = Self {
@@ -86,14 +101,17 @@ impl Node {
         echoed: false,
     };
 
+    pub(crate) fn has_proof(&self) -> bool {
+        self.can_renew == Held::Always
+            && (self.can_echo || (self.has_peers && !self.must_keep_lease))
+    }
+
     /// Whether the node counts towards a shared cause: nothing proves its life, and either its host
     /// answers or it cannot be asked by either route.
     pub(crate) fn may_share_a_cause(&self, through_node: NodeRequests) -> bool {
-        let has_proof = self.can_renew == Held::Always
-            && (self.can_echo || (self.has_peers && !self.must_keep_lease));
         self.exists
             && !self.is_unknown
-            && !has_proof
+            && !self.has_proof()
             && (self.answers != Held::Never || !(self.can_be_asked || through_node.silence_counts))
     }
 }

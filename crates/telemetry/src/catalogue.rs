@@ -158,7 +158,7 @@ catalogue! {
     ETCD_ROLLED_BACK = Aggregators Gauge "swimlet_etcd_rolled_back" {} "1 while etcd's revision is lower than one that this aggregator saw earlier.";
     MARK_DELAYED = Aggregators Gauge "swimlet_mark_delayed_nodes" {} "Failed nodes of which only the pods are marked, or would be in observe mode. Standby aggregators report 0.";
     BRAKE = Aggregators Gauge "swimlet_brake_engaged" { "brake": &["minority", "share", "graded", "covered-by-none"] } "1 while the circuit breaker is tripped and restricts which nodes can be marked. `share`: a pool has reached its `maxMarked`. `covered-by-none` only warns that most agents shut down.";
-    SHARED_CAUSE = Aggregators Gauge "swimlet_shared_cause_nodes" {} "Nodes that lack proof of life from a shared cause, and are not marked for it; 0 without one.";
+    SHARED_CAUSE = Aggregators Gauge "swimlet_shared_cause_nodes" {} "Nodes that lack proof of life from a shared cause, marked or not; 0 without one.";
     NOTICES = Aggregators Counter "swimlet_notices_total" { "kind": NOTICES_OF_THE_JUDGE } "Notable events that the leader logged, by kind.";
     HEALED = Aggregators Counter "swimlet_healed_silences_total" { "profile": &["fast", "default", "cautious"] } "Transient outages of up to 40 s that reached the profile's minimum silence: potential false positives with that profile.";
     UNREPORTED = Aggregators Gauge "swimlet_nodes_unreported" {} "Nodes whose Ready condition is not Unknown and has not been updated for 22.5 minutes.";

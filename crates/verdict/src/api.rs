@@ -114,6 +114,11 @@ impl Api {
         self.working_since
     }
 
+    /// Whether the in-tree controller is off, as under KEP-6371.
+    pub(crate) fn is_external(&self) -> bool {
+        self.regime.regime == Some(Regime::External)
+    }
+
     /// Whether the in-tree controller is slow or off.
     pub(crate) fn is_only_detector(&self) -> bool {
         !self.leases_suffice

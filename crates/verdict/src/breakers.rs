@@ -26,6 +26,8 @@ pub(crate) struct Breakers {
     shared_cause: Option<usize>,
     /// When there last was a shared cause.
     shared_cause_seen_at: Option<Moment>,
+    /// When more than half of all kubelets had last failed.
+    pub(crate) most_kubelets_failed_at: Option<Moment>,
     /// When this aggregator last saw a majority again after seeing a minority.
     quorum_regained_at: Option<Moment>,
     /// The breakers that were last reported as tripped.
@@ -42,6 +44,7 @@ impl Breakers {
             uninstalled: false,
             shared_cause: None,
             shared_cause_seen_at: None,
+            most_kubelets_failed_at: None,
             quorum_regained_at: None,
             tripped: BTreeSet::new(),
             zone_confirmation_since: now,

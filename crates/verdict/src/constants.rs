@@ -253,6 +253,9 @@ pub const PROOF_RETRY: Duration = Duration::from_secs(2);
 /// How long a node must lack proof of life to count towards a shared cause. A working kubelet
 /// restores it sooner: it is asked within [`ASK_AGAIN_AFTER`], and echoes within [`ECHO_WITHIN`].
 pub const SHARED_CAUSE_AFTER: Duration = Duration::from_secs(13);
+/// How long a shared cause suppresses the mark of a kubelet that ignores requests. It is Kubernetes' grace
+/// period with Leases off; under KEP-6371 nothing else would mark the node.
+pub(crate) const SHARED_CAUSE_HOLD_MAX: Duration = Duration::from_secs(600);
 /// The number of nodes that fail within a minute from which one that cannot be asked must also miss
 /// two heartbeat periods.
 pub const SEVERAL: usize = 2;

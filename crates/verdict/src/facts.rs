@@ -65,6 +65,8 @@ pub(crate) struct Limits {
     pub(crate) is_paused: bool,
     /// Many nodes have lacked proof of life together within the grace period.
     pub(crate) has_shared_cause: bool,
+    /// More than half of all kubelets, marked ones included, have failed within the grace period.
+    pub(crate) have_most_kubelets_failed: bool,
     /// An unreachable node has just echoed while this aggregator saw no majority.
     pub(crate) is_partitioned: bool,
     /// The share of live nodes among those that existed when the failure began.
@@ -120,10 +122,12 @@ impl View<'_> {
     /// Returns the limits on a mark for a failure that began at `began`.
     pub(crate) fn limits(&self, node: &Node, began: Moment) -> Limits {
         let shared_cause_at = self.breakers.shared_cause_seen_at();
+        let most_failed_at = self.breakers.most_kubelets_failed_at;
         Limits {
             is_on_hold: node.seen.hold,
             is_paused: self.breakers.is_paused(),
             has_shared_cause: shared_cause_at.is_younger(self.now, IN_TREE_GRACE),
+            have_most_kubelets_failed: most_failed_at.is_younger(self.now, IN_TREE_GRACE),
             is_partitioned: self.echoes.is_partitioned(self.now),
             seen: self.census.seen_of_nodes_at(self.after_list(began)),
             is_quorum_confirmed: self.has_quorum_since(began) && self.majority_confirms(node),

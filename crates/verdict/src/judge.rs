@@ -367,8 +367,8 @@ impl Judge {
         }
     }
 
-    /// Returns how many nodes lack proof of life together, while they are so many that none of them
-    /// is marked for it.
+    /// Returns how many nodes lack proof of life together, while they are so many that a shared cause
+    /// is assumed. Nodes that were marked during it still count.
     #[must_use]
     pub const fn shared_cause(&self) -> Option<usize> {
         self.breakers.shared_cause()

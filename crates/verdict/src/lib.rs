@@ -86,6 +86,7 @@ mod rules;
 mod scheduler;
 mod self_checks;
 mod sentence;
+mod shared_cause;
 pub mod silences;
 pub mod standing;
 mod state;

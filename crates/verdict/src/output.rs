@@ -169,7 +169,7 @@ pub enum Notice {
         node: NodeName,
     },
     /// Many nodes lack proof of life together, which points to a shared cause such as the control
-    /// plane. None of them is marked for it.
+    /// plane. Those whose pods may still serve are not marked for it.
     ApiCutOffMany {
         /// The number of those nodes.
         nodes: usize,

@@ -17,7 +17,7 @@ use crate::output::Output;
 use crate::request::{AgentPod, RequestStats};
 use crate::state::Node;
 use crate::time::Happened;
-use crate::verdict::Verdict;
+use crate::verdict::{Rule, Verdict};
 use crate::view::View;
 use crate::wait::Wait;
 
@@ -271,10 +271,11 @@ fn is_in_doubt(view: &View<'_>, node: &Node) -> bool {
 }
 
 /// Whether a mark is still to come that a gap in the echoes would postpone, by restarting the node's
-/// silence. A node that is not Ready may stay silent and unmarked for ever.
+/// silence. A node that is not Ready may stay silent and unmarked for ever. Missed heartbeats do not end
+/// the hold for a shared cause, but echoes do.
 fn mark_depends_on_echoes(node: &Node, now: Moment) -> bool {
-    (node.is_ready() || node.last().verdict == Verdict::Withheld)
-        && !node.heartbeats.missed_two_periods(now)
+    let is_coming = node.is_ready() || node.last().verdict == Verdict::Withheld;
+    node.last().rule == Rule::SharedCause || (is_coming && !node.heartbeats.missed_two_periods(now))
 }
 
 fn may_ask(node: &Node) -> bool {

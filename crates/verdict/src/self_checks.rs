@@ -37,6 +37,8 @@ pub(crate) struct SelfChecks {
     kubelet_fails_since: Option<Moment>,
     /// Since when the agent has reported that the API server is unreachable.
     api_fails_since: Option<Moment>,
+    /// When it last reported that.
+    api_failed_at: Option<Moment>,
 }
 
 /// An agent's proof check, as it was last reported.
@@ -65,6 +67,7 @@ impl SelfChecks {
         let keep = |since: Option<Moment>, fails: bool| fails.then(|| since.unwrap_or(at));
         self.kubelet_fails_since = keep(self.kubelet_fails_since, kubelet_fails);
         self.api_fails_since = keep(self.api_fails_since, api == Check::Failing);
+        self.api_failed_at = self.api_fails_since.and(Some(at)).or(self.api_failed_at);
         // The kubelet may have failed before the agent started. That is no evidence, but no proof either.
         let is_unreached = port == Check::NeverWorked && healthz != Check::Passing;
         if !self.is_failing() && !is_unreached {
@@ -86,6 +89,10 @@ impl SelfChecks {
 
     pub(crate) const fn api_fails_since(&self) -> Option<Moment> {
         self.api_fails_since
+    }
+
+    pub(crate) const fn api_failed_at(&self) -> Option<Moment> {
+        self.api_failed_at
     }
 
     pub(crate) const fn is_failing(&self) -> bool {

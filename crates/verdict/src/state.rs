@@ -63,6 +63,8 @@ pub(crate) struct Node {
     // The judge's earlier results.
     pub(crate) marks: Marks,
     doubted_since: Option<Moment>,
+    /// Whether it has counted towards a shared cause since then.
+    pub(crate) has_shared_a_cause: bool,
     last: LastVerdict,
 }
 
@@ -109,6 +111,7 @@ impl Node {
             resumed_at: None,
             marks: Marks::default(),
             doubted_since: None,
+            has_shared_a_cause: false,
             last: LastVerdict {
                 verdict,
                 rule,
@@ -215,6 +218,7 @@ impl Node {
     pub(crate) fn record_doubt(&mut self, now: Moment, since: Option<Moment>) {
         let is_new = self.doubted_since.is_none() && since.is_some();
         self.doubted_since = since;
+        self.has_shared_a_cause &= since.is_some();
         // A change since an old Lease read may predate the loss of proof.
         if is_new && self.case.is_none() && !self.heartbeats.was_read_within(now, HEARTBEAT_LOOK) {
             self.heartbeats.reset_baseline();

@@ -424,6 +424,20 @@ impl Interval<'_> {
         }
     }
 
+    fn kubelet(&self, node: NodeId) -> checker::Kubelet {
+        let is_down =
+            |truth: &Truth| truth.kubelet != KubeletState::Running || truth.kubelet_frozen;
+        if !self.always(node, is_down) {
+            checker::Kubelet::Runs
+        } else if self.always(node, |truth| !self.agent_answers(truth)) {
+            checker::Kubelet::DownWithAgent
+        } else if self.always(node, |truth| truth.api) {
+            checker::Kubelet::Down
+        } else {
+            checker::Kubelet::DownWithoutApi
+        }
+    }
+
     fn answers(&self, node: NodeId, state: NodeFacts) -> Held {
         let port_answers = |it: &Truth| self.reaches(it, port) && !self.facts.has_moved(node);
         let answers = |it: &Truth| runs(it) && (port_answers(it) || self.agent_answers(it));

@@ -25,6 +25,8 @@ pub(crate) struct Kubelet {
     pub(crate) is_silent_for_breakers: bool,
     /// It is silent by the no-witness wait, 35 s.
     pub(crate) is_silent_without_witnesses: bool,
+    /// It has left an accepted request unanswered for the full wait, while other kubelets answered theirs.
+    pub(crate) ignores_requests: bool,
 
     pub(crate) request: Request,
     /// The API server has accepted a request whose silence counts, and no echo has come.
@@ -57,6 +59,8 @@ pub(crate) struct Kubelet {
     pub(crate) found_dead: Option<Range<Moment>>,
     /// Its agent's check of the API server, or its proof check, fails.
     pub(crate) api_check_fails: bool,
+    /// Its agent has failed to reach the API server within the grace period.
+    pub(crate) has_host_lost_api: bool,
 }
 
 impl Kubelet {
@@ -83,7 +87,8 @@ impl View<'_> {
     /// Returns the facts about the kubelet of a node that peers lost at `lost_at`.
     pub(super) fn kubelet(&self, node: &Node, lost_at: Moment) -> Kubelet {
         let (now, requests, heartbeats) = (self.now, &node.requests, &node.heartbeats);
-        let is_silent = self.kubelet_is_silent(node, Wait::Full);
+        let ignores_requests = self.ignores_requests(node);
+        let is_silent = ignores_requests || heartbeats.missed_two_periods(now);
         let is_in_transit = self.echoes.is_in_transit(now, node);
         let sample_is_silent = self.node_sample_is_silent(node);
         let age = |at: Option<Moment>| now.since(self.countable(node, at.unwrap_or(now)));
@@ -100,6 +105,7 @@ impl View<'_> {
                 || self.short_wait_ended(node, Wait::Witness),
             is_silent_for_breakers: is_silent || self.short_wait_ended(node, Wait::Breaker),
             is_silent_without_witnesses: is_silent || self.short_wait_ended(node, Wait::NoWitness),
+            ignores_requests,
             request: self.request_after(node, lost_at),
             has_open_request: node
                 .pod_request_since()
@@ -119,6 +125,7 @@ impl View<'_> {
             found_dead: found_dead.map(|(since, until)| self.countable(node, since)..until),
             api_check_fails: node.checks.api_fails_since().is_some()
                 || node.proof.failing_since().is_some(),
+            has_host_lost_api: node.checks.api_failed_at().is_younger(now, IN_TREE_GRACE),
         }
     }
 
@@ -148,8 +155,11 @@ impl View<'_> {
     pub(crate) fn kubelet_is_silent(&self, node: &Node, wait: Wait) -> bool {
         node.heartbeats.missed_two_periods(self.now)
             || self.short_wait_ended(node, wait)
-            || self.full_wait_ended(node)
-            || self.node_wait_ended(node)
+            || self.ignores_requests(node)
+    }
+
+    fn ignores_requests(&self, node: &Node) -> bool {
+        self.full_wait_ended(node) || self.node_wait_ended(node)
     }
 
     /// The full wait outlasts a deaf watch. It counts from the request or the last proof of life.

@@ -60,6 +60,8 @@ pub(crate) struct Peers {
     pub(crate) both_paths_failed: bool,
     /// Since when witnesses have found that the port accepts connections and never answers.
     pub(crate) hung_since: Option<Moment>,
+    /// Its kubelet port is dead, and its agent has answered no verifier for 5 s.
+    pub(crate) has_lost_agent_and_kubelet: bool,
     /// Since when the node has had an open case.
     pub(crate) suspected_since: Option<Moment>,
     /// Its verification began less than 5 s ago.
@@ -122,6 +124,7 @@ impl View<'_> {
             is_witnessed: false,
             both_paths_failed: false,
             hung_since: None,
+            has_lost_agent_and_kubelet: false,
             suspected_since: node
                 .suspected_at()
                 .map(|at| at.max(self.listening_since(node))),
@@ -152,6 +155,7 @@ impl View<'_> {
             _ => self.sight_of_silence(node, case, rounds),
         };
         let is_hung = is_witnessed && port == Port::AcceptsOnly;
+        let agent_silent_for = self.now.since(node.contact.heard_at().at_least(began));
         Peers {
             began,
             agent: if has_left { Agent::Left } else { Agent::Silent },
@@ -164,6 +168,8 @@ impl View<'_> {
                 && self.path_failed(node, Findings::lost_agent)
                 && self.path_failed(node, Findings::lost_port),
             hung_since: is_hung.then(|| self.countable(node, began)),
+            has_lost_agent_and_kubelet: sight == Sight::DeadPort
+                && agent_silent_for >= UNVERIFIABLE_AFTER,
             ..self.unverified(node, sight)
         }
     }

@@ -446,6 +446,71 @@ fn a_node_with_its_own_cause_does_not_hold_back_the_marks_of_others() {
 }
 
 #[test]
+fn marked_nodes_keep_their_shared_cause_for_as_long_as_kubernetes_would_have_left_them() {
+    let mut scene = api_outage();
+    scene.judge.on_leases_suffice(false);
+    scene.judge.update_doubts();
+    (1..=3).for_each(|number| {
+        scene
+            .peer(number)
+            .marks
+            .decide(queued(Verdict::KubeletDown))
+    });
+    fn run_until_620_s(scene: &mut Scene) {
+        scene.judge.now = at(620);
+        (1..=3).for_each(|number| scene.peer(number).contact.record_packet(at(620)));
+        scene.node_mut().seen.hold = true;
+        scene.peer(4).seen.hold = true;
+    }
+    each_prevents(
+        &scene,
+        shares_cause,
+        &[
+            |scene| scene.judge.on_leases_suffice(true),
+            |scene| (0..=3).for_each(|number| scene.peer(number).has_shared_a_cause = false),
+            run_until_620_s,
+        ],
+    );
+    run_until_620_s(&mut scene);
+    scene.judge.api.set_regime(crate::RegimeSeen {
+        regime: Some(crate::Regime::External),
+        ..Default::default()
+    });
+    assert!(shares_cause(&scene));
+}
+
+#[test]
+fn a_follower_remembers_the_dead_kubelets_that_were_marked_together() {
+    let mut scene = api_outage();
+    scene.judge.on_leases_suffice(false);
+    scene.step_down();
+    (1..=3).for_each(|number| {
+        scene
+            .peer(number)
+            .marks
+            .decide(queued(Verdict::KubeletDown))
+    });
+    each_prevents(
+        &scene,
+        |scene| {
+            let judge = with(&scene.judge, Judge::update_doubts);
+            judge
+                .world
+                .nodes
+                .values()
+                .any(|node| node.has_shared_a_cause)
+        },
+        &[
+            |scene| scene.judge.now = at(150),
+            |scene| {
+                scene.peer(1).marks.forget();
+                scene.peer(1).marks.decide(queued(Verdict::Unreachable));
+            },
+        ],
+    );
+}
+
+#[test]
 fn a_silent_host_shares_a_cause_only_if_nothing_can_check_it() {
     let mut scene = api_outage();
     scene.peer(3).seen.hold = true;

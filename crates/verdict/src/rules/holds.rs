@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use super::{Ruling, announced_shutdown, dead_kubelet_port, no_proof_of_life, silent_host};
-use crate::constants::IN_TREE_GRACE;
-use crate::facts::{Disruptions, Facts, Limits, Request};
+use crate::constants::{IN_TREE_GRACE, SHARED_CAUSE_HOLD_MAX};
+use crate::facts::{Disruptions, Doubt, Facts, Limits, Request};
 use crate::suspicion::Extent;
 use crate::switches::Off;
 use crate::verdict::{Rule, Verdict};
@@ -69,7 +69,7 @@ pub(crate) fn suppressed_by(
         && is_on(Off::Operator)
     {
         Some(rule)
-    } else if is_on(Off::SharedCause) && shared_cause(limits, mark) {
+    } else if is_on(Off::SharedCause) && shared_cause(facts, limits, mark) {
         Some(Rule::SharedCause)
     } else if quorum(facts, limits, mark) == Quorum::Lost {
         Some(Rule::BrakeMinority)
@@ -115,12 +115,23 @@ pub(crate) fn node_mark_delay(facts: &Facts, mark: Ruling, delay: Duration) -> O
 }
 
 /// Keeps a fault of the control plane from emptying every Service: many nodes lack proof of life
-/// together, so the fault is probably not theirs. A host that is silent to peers and to an accepted
-/// request is still marked.
-fn shared_cause(limits: &Limits, mark: Ruling) -> bool {
-    let is_affected = matches!(mark.verdict, Verdict::KubeletDown | Verdict::ApiCutOff)
-        || mark.rule == Rule::NoPacketAndNoRequest;
-    limits.has_shared_cause && is_affected
+/// together, so the fault is probably not theirs, and their pods may still serve.
+///
+/// A dead or hung kubelet is held only if its agent shows that containers run, and either the lost API
+/// server explains the failure or too few nodes would be left. A host that is silent to peers and to an
+/// accepted request is never held, and a kubelet that ignores requests for at most ten minutes.
+fn shared_cause(facts: &Facts, limits: &Limits, mark: Ruling) -> bool {
+    let may_serve = match mark.verdict {
+        Verdict::ApiCutOff => true,
+        Verdict::KubeletDown => {
+            !facts.peers.has_lost_agent_and_kubelet
+                && (facts.kubelet.has_host_lost_api || limits.have_most_kubelets_failed)
+        }
+        _ => mark.rule == Rule::NoPacketAndNoRequest,
+    };
+    let is_old = |doubt: Doubt| facts.now.since(doubt.since) >= SHARED_CAUSE_HOLD_MAX;
+    let has_expired = facts.kubelet.ignores_requests && facts.doubt.is_some_and(is_old);
+    limits.has_shared_cause && may_serve && !has_expired
 }
 
 /// Whether the leader sees enough of the cluster to mark a node.

@@ -139,9 +139,9 @@ fn event_of(notice: &Notice) -> (Subject<'_>, EventContent) {
         }
         Notice::ApiCutOffMany { nodes } => {
             let text = format!(
-                "{nodes} nodes lack proof of life at once. swimlet assumes a shared cause and does \
-                 not mark nodes for that reason. Check the API server, its load balancer, and \
-                 whether heartbeat requests work."
+                "{nodes} nodes lack proof of life at once. swimlet assumes a shared cause, and \
+                 delays marking those whose pods may still serve. Run `kubectl swimlet doctor` to \
+                 see which check fails on which nodes."
             );
             (
                 Subject::Cluster,

@@ -33,6 +33,7 @@ fn crash(change: fn(&mut Due)) -> Due {
         is_on_hold: false,
         is_paused: false,
         has_shared_cause: false,
+        have_most_kubelets_failed: false,
         is_partitioned: false,
         seen: SeenShare { alive: 6, of: 10 },
         is_quorum_confirmed: true,
@@ -113,7 +114,6 @@ fn a_shared_cause_holds_only_the_marks_that_it_could_explain() {
         &due,
         |due| due.held_by() == Some(Rule::SharedCause),
         &[
-            |due| due.mark.verdict = Verdict::KubeletDown,
             |due| due.mark.verdict = Verdict::ApiCutOff,
             |due| due.mark.rule = Rule::NoPacketAndNoRequest,
         ],

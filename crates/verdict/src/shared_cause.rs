@@ -1,0 +1,100 @@
+//! Counts the nodes that lack proof of life together. [`crate::rules::holds`] says which marks that suppresses.
+
+use swimlet_protocol::Moment;
+
+use crate::constants::{IN_TREE_GRACE, SHARED_CAUSE_AFTER, SHARED_CAUSE_HOLD_MAX};
+use crate::facts::Doubt;
+use crate::nodes::Slot;
+use crate::state::{Node, Write};
+use crate::verdict::Verdict;
+use crate::view::View;
+use crate::wait::Wait;
+use crate::world::is_many;
+
+/// The counts of one tick.
+#[derive(Debug, Default)]
+pub(crate) struct Count {
+    /// The nodes that need proof of life.
+    kubelets: usize,
+    /// Those that are marked, or have lacked proof for longer than a working kubelet would.
+    failed: usize,
+    sharing: Vec<Slot>,
+}
+
+impl Count {
+    pub(crate) fn add(&mut self, view: &View<'_>, slot: Slot, doubt: Option<Doubt>) {
+        let node = &view.world.nodes[slot];
+        if has_its_own_cause(view, node, doubt) {
+            return;
+        }
+        self.kubelets += usize::from(view.needs_proof(node));
+        let Some(doubt) = doubt else {
+            return;
+        };
+        let lasts = view.has_outlasted_echoes(node, doubt.since);
+        let is_marked = node.is_marked() || node.is_unknown();
+        self.failed += usize::from(lasts || is_marked);
+        let shares = match node.marks.write().filter(|_| node.is_marked()) {
+            Some(mark) => still_shares_a_cause(view, node, doubt, mark),
+            None => lasts && !is_marked && may_share_a_cause(view, node, doubt),
+        };
+        if shares {
+            self.sharing.push(slot);
+        }
+    }
+
+    /// The nodes that share a cause; `None` while they are few.
+    pub(crate) fn sharing(&self) -> Option<&[Slot]> {
+        is_many(self.sharing.len(), self.kubelets).then_some(&self.sharing)
+    }
+
+    pub(crate) const fn have_most_failed(&self) -> bool {
+        self.failed * 2 > self.kubelets
+    }
+}
+
+impl View<'_> {
+    /// Whether a working kubelet would have restored the proof that ended at `since`.
+    pub(crate) fn has_outlasted_echoes(&self, node: &Node, since: Moment) -> bool {
+        self.now.since(self.after_outages(node, since)) >= SHARED_CAUSE_AFTER
+    }
+}
+
+/// Whether an unmarked node counts: its host answers, or it is silent and neither a request nor a Lease
+/// can check it.
+fn may_share_a_cause(view: &View<'_>, node: &Node, doubt: Doubt) -> bool {
+    let awaits_node = || {
+        view.node_try_age(node)
+            .is_some_and(|age| age < Wait::DeafWatch.duration())
+    };
+    node.can_become_unknown()
+        && (doubt.host_answers
+            || !(view.api.leases_suffice() || view.can_ask(node) || awaits_node()))
+}
+
+/// Whether a marked node counts. Marking dead kubelets does not end their shared cause, which also keeps the
+/// fencer from rebooting them. They count for as long as Kubernetes alone would have left them Ready.
+///
+/// A follower does not see the cause, so it remembers the dead kubelets that were marked together.
+fn still_shares_a_cause(view: &View<'_>, node: &Node, doubt: Doubt, mark: Write) -> bool {
+    if view.api.leases_suffice() {
+        false
+    } else if view.leadership.is_leader() {
+        let is_recent = view.now.since(doubt.since) < SHARED_CAUSE_HOLD_MAX;
+        node.has_shared_a_cause && doubt.host_answers && (is_recent || view.api.is_external())
+    } else {
+        let is_new = mark.at > node.first_seen_at() && view.now.since(mark.at) < IN_TREE_GRACE;
+        mark.verdict == Verdict::KubeletDown && is_new
+    }
+}
+
+/// Whether the node is on hold, or lacks its agent and cannot be asked through its pod. It then counts
+/// neither for nor against a shared cause, which would otherwise last as long as the maintenance or a
+/// stalled roll-out.
+fn has_its_own_cause(view: &View<'_>, node: &Node, doubt: Option<Doubt>) -> bool {
+    let Some(doubt) = doubt else {
+        return !view.api.leases_suffice() && view.tls_proof_at(node).is_some();
+    };
+    let lacks_agent = node.contact.has_left() || (doubt.failed_at.is_none() && doubt.host_answers);
+    node.seen.hold || (lacks_agent && !node.requests.is_bound())
+}
