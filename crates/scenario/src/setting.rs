@@ -52,6 +52,9 @@ pub enum Feature {
         /// How much later they answer a heartbeat request.
         by: Span,
     },
+    /// The API server rejects these kubelets' requests at the priority level `system`: pod statuses and the
+    /// reviews of the proof check. Leases and Node statuses have the level `node-high`, and pass.
+    Throttled,
     /// The kubelets' `nodeStatusUpdateFrequency`. A long one also stands for a hung runtime.
     StatusLoop {
         /// The time between two comparisons of the Node's status with the kubelet's.

@@ -202,8 +202,10 @@ impl Kubelets {
         if !self.works(env, node) {
             return Err(timeout);
         }
-        let reaches_api_server =
-            api.is_reachable(env, node) && !env.hosts.is_stalled(node) && api.latency() < timeout;
+        let reaches_api_server = api.is_reachable(env, node)
+            && !env.hosts.is_stalled(node)
+            && api.latency() < timeout
+            && !env.settings.is_throttled(node, now);
         if kubelet.token_rejected.is_active() {
             return Err(if reaches_api_server {
                 api.latency()
@@ -347,6 +349,7 @@ impl Kubelets {
         }
         match task {
             KubeletTask::RenewLease => api.renew_lease(env, node),
+            KubeletTask::Echo(_) if env.settings.is_throttled(node, env.now()) => {}
             KubeletTask::Echo(status) => api.report_pod(env, node, status),
             KubeletTask::ReportStatus if self.needs_report(env, api, node) => {
                 return self.report_status(env, api, node);

@@ -99,6 +99,11 @@ impl Settings {
             .any(|(_, feature)| feature == Feature::NodeRequestsDenied)
     }
 
+    pub(crate) fn is_throttled(&self, node: NodeId, at: Moment) -> bool {
+        self.features(node, at)
+            .any(|(_, feature)| feature == Feature::Throttled)
+    }
+
     /// How much later than the others the node's kubelet sees a change.
     pub(crate) fn kubelet_lag(&self, node: NodeId, at: Moment) -> Duration {
         let lags = self.features(node, at).map(|(_, feature)| match feature {

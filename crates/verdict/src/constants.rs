@@ -202,6 +202,9 @@ pub const API_SERVER_LOST_FOR: Duration = Duration::from_secs(50);
 /// The time in which a kubelet compares its Node's status with its own: the default
 /// `nodeStatusUpdateFrequency` of 10 s, and 4% of jitter.
 pub(crate) const STATUS_LOOP: Duration = Duration::from_secs(11);
+/// The time that a host that answers gets to echo through its Node before it is marked: two status loops.
+/// It is asked after [`SHARED_CAUSE_AFTER`], so this ends within [`IN_TREE_GRACE`].
+pub(crate) const NODE_ECHO_WITHIN: Duration = STATUS_LOOP.saturating_mul(2);
 /// The number of recent echoes that are timed for each route. The rate limit allows 650.
 pub(crate) const RECENT_ECHOES_MAX: usize = 1_024;
 /// The rate limit of all requests through pods: 50 a second. With their echoes that is a fifth of the
@@ -223,6 +226,12 @@ pub(crate) const NODE_CONTROL_INTERVAL: Duration = Duration::from_secs(5);
 /// How long before the end of a wait such a control request is made: one [`STATUS_LOOP`] for its
 /// echo, another for the kubelets that recover later from a stall, and a margin.
 pub(crate) const NODE_CONTROL_LEAD: Duration = Duration::from_secs(25);
+/// The newest kubelet, 1.38, that was tested to answer a request through its Node. The field that carries the
+/// request is deprecated, so a later kubelet may leave it alone.
+pub(crate) const KUBELET_MINOR_TESTED: u8 = 38;
+/// The number of healthy kubelets of a later version that may leave control requests unanswered before no
+/// further one is asked.
+pub(crate) const UNTESTED_CONTROLS_MAX: usize = 3;
 /// The minimum number of silent nodes that represent a node of their zone that was not asked.
 pub const SAMPLE_MIN: usize = 20;
 

@@ -12,6 +12,8 @@ use crate::time::{Happened, latest};
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct NodeEchoTrack {
     is_allowed: bool,
+    /// The kubelet's minor version, if that is untested and none of its kubelets has answered yet.
+    unproven_minor: Option<u8>,
     /// When this aggregator sent its latest request.
     sent_at: Option<Moment>,
     /// When it sent the first of the requests that have neither failed nor been echoed.
@@ -51,6 +53,14 @@ impl NodeEchoTrack {
     /// Like [`Self::unechoed`], but a repeat does not count. A stalled watch shows none of them.
     pub(crate) fn unechoed_since(&self) -> Option<Moment> {
         self.unechoed().map(|_| self.first_sent_at)
+    }
+
+    pub(crate) const fn unproven_minor(&self) -> Option<u8> {
+        self.unproven_minor
+    }
+
+    pub(crate) const fn set_unproven_minor(&mut self, minor: Option<u8>) {
+        self.unproven_minor = minor;
     }
 
     pub(crate) const fn is_allowed(&self) -> bool {

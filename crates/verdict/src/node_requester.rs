@@ -3,19 +3,20 @@
 //! Every client that watches Nodes pays for such a request, so it is the last resort before a mark is
 //! made or withheld.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use swimlet_protocol::Moment;
 
 use crate::constants::{
-    ECHO_WITHIN, HEARD_WITHIN, NODE_CONTROL_INTERVAL, NODE_REQUESTS_PER_SECOND, NODE_SAMPLING_MAX,
-    SHARED_CAUSE_AFTER,
+    ECHO_WITHIN, HEARD_WITHIN, IN_TREE_GRACE, KUBELET_MINOR_TESTED, NODE_CONTROL_INTERVAL,
+    NODE_REQUESTS_PER_SECOND, NODE_SAMPLING_MAX, SHARED_CAUSE_HOLD_MAX, UNTESTED_CONTROLS_MAX,
 };
 use crate::node::NodeRef;
-use crate::nodes::Slot;
+use crate::nodes::{Nodes, Slot};
 use crate::state::Node;
 use crate::suspicion::Suspicion;
+use crate::switches::Off;
 use crate::time::Happened;
 use crate::view::View;
 use crate::wait::Wait;
@@ -27,6 +28,8 @@ pub(crate) struct NodeRequester {
     /// When the latest [`NODE_REQUESTS_PER_SECOND`] requests were made, oldest first.
     sent_at: VecDeque<Moment>,
     control_sent_at: Option<Moment>,
+    /// The untested minor versions of which a kubelet has answered.
+    proven_minors: BTreeSet<u8>,
 }
 
 impl NodeRequester {
@@ -55,33 +58,85 @@ impl NodeRequester {
         is_sent
     }
 
-    /// The node to send a control request to, if a suspect's wait needs one.
+    /// Returns the minor version if it is newer than those tested, and none of its kubelets has answered.
+    pub(crate) fn unproven(&self, minor: Option<u8>) -> Option<u8> {
+        minor.filter(|minor| *minor > KUBELET_MINOR_TESTED && !self.proven_minors.contains(minor))
+    }
+
+    /// Records that a kubelet of this minor version has answered, so that the silence of the others counts.
+    pub(crate) fn prove(&mut self, minor: u8, nodes: &mut Nodes) {
+        self.proven_minors.insert(minor);
+        for node in nodes.values_mut() {
+            let unproven = self.unproven(node.node_requests.unproven_minor());
+            node.node_requests.set_unproven_minor(unproven);
+        }
+    }
+
+    /// The node to send a control request to, if a suspect's wait needs one. A suspect of an unproven
+    /// version needs a control of that version.
     pub(crate) fn next_control(&self, view: &View<'_>) -> Option<Slot> {
-        let (now, nodes) = (view.now, &view.world.nodes);
-        let answered_at = view.echoes.through_node.answered_at();
-        let needs_control = |node: &Node| {
-            let since = view.node_unanswered_since(node);
-            let due = since.map(|since| view.node_control_due(node, since));
-            due.is_some_and(|due| answered_at < due && due <= now) && node.may_be_asked()
-        };
-        if self.control_sent_at.is_younger(now, NODE_CONTROL_INTERVAL)
-            || !nodes.values().any(needs_control)
+        if self
+            .control_sent_at
+            .is_younger(view.now, NODE_CONTROL_INTERVAL)
         {
             return None;
         }
-        let candidates = nodes.entries().filter(|(_, node)| {
+        let waiting = view
+            .world
+            .nodes
+            .values()
+            .filter(|node| needs_control(view, node));
+        let versions: BTreeSet<_> = waiting
+            .map(|node| node.node_requests.unproven_minor())
+            .collect();
+        versions
+            .into_iter()
+            .rev()
+            .find_map(|unproven| pick_control(view, unproven))
+    }
+}
+
+fn needs_control(view: &View<'_>, node: &Node) -> bool {
+    let Some(asked_at) = node.node_requests.open_since() else {
+        return false;
+    };
+    // The pod was asked first, and has control requests of its own.
+    let pod_decides =
+        view.can_ask(node) && node.pod_request_since().is_some_and(|at| at < asked_at);
+    let is_unproven = node.node_requests.unproven_minor().is_some();
+    let is_due = |since| {
+        let due = view.node_control_due(node, since);
+        due <= view.now && (is_unproven || view.echoes.through_node.answered_at() < due)
+    };
+    view.node_silence_start(node, asked_at).is_some_and(is_due)
+        && node.may_be_asked()
+        && !node.ignores_node_requests()
+        && !pod_decides
+}
+
+/// A reachable node of this unproven version, or of any proven one.
+fn pick_control(view: &View<'_>, unproven: Option<u8>) -> Option<Slot> {
+    let now = view.now;
+    let reachable = || {
+        view.world.nodes.entries().filter(move |(_, node)| {
             let is_reachable = node.case.is_none() && node.had_agent(now);
             is_reachable
                 && node.is_ready()
                 && node.may_be_asked()
-                && node.node_requests.is_free(now)
-        });
-        let turn = |(_, node): &(Slot, &Node)| {
-            let asked_at = node.node_requests.asked_at();
-            (node.in_doubt(), asked_at, node.seen.key)
-        };
-        candidates.min_by_key(turn).map(|(slot, _)| slot)
+                && node.node_requests.unproven_minor() == unproven
+        })
+    };
+    let is_ignoring = |node: &Node| !node.in_doubt() && node.node_requests.open_since().is_some();
+    let ignoring = reachable().filter(|(_, node)| is_ignoring(node)).count();
+    if unproven.is_some() && ignoring >= UNTESTED_CONTROLS_MAX {
+        return None;
     }
+    let turn = |(_, node): &(Slot, &Node)| {
+        let asked_at = node.node_requests.asked_at();
+        (node.in_doubt(), asked_at, node.seen.key)
+    };
+    let free = reachable().filter(|(_, node)| node.node_requests.is_free(now));
+    free.min_by_key(turn).map(|(slot, _)| slot)
 }
 
 /// The nodes to ask through their Node now. Those that peers miss come first, and member keys shuffle
@@ -99,12 +154,35 @@ pub(crate) fn suspects(view: &View<'_>) -> Vec<Slot> {
 
 fn is_due(view: &View<'_>, node: &Node) -> bool {
     node.doubted_since().is_some_and(|since| {
+        let replaces_pod = || {
+            pod_had_its_turn(view, node, since)
+                && mark_may_follow(view, node, since)
+                && !is_left_to_sample(view, node)
+        };
         node.node_requests.is_free(view.now)
             && view.may_ask_through_node(node)
-            && pod_had_its_turn(view, node, since)
-            && mark_may_follow(view, node, since)
-            && !is_left_to_sample(view, node)
+            && (replaces_pod() || is_last_chance(view, node, since))
     })
+}
+
+/// Whether a host that answers is on its way to a mark, which [waits](crate::rules::holds::chance_to_object)
+/// for this request.
+fn is_last_chance(view: &View<'_>, node: &Node, since: Moment) -> bool {
+    view.has_outlasted_echoes(node, since)
+        && !stays_held(view, node, since)
+        && view.doubt(node).is_some_and(|doubt| doubt.host_answers)
+}
+
+/// Whether a shared cause suppresses the mark of a running kubelet for longer than the grace period. A dead
+/// one may be marked sooner, and costs only one request.
+fn stays_held(view: &View<'_>, node: &Node, since: Moment) -> bool {
+    let dead_port_since = node.case.as_ref().and_then(Suspicion::dead_port_since);
+    view.breakers.shared_cause().is_some()
+        && view.switches.is_on(Off::SharedCause)
+        && dead_port_since
+            .or(node.checks.kubelet_fails_since())
+            .is_none()
+        && view.now.since(since) + IN_TREE_GRACE < SHARED_CAUSE_HOLD_MAX
 }
 
 /// Whether hundreds of its zone have been asked, and none has answered. A request of its own would
@@ -117,7 +195,7 @@ fn is_left_to_sample(view: &View<'_>, node: &Node) -> bool {
 /// Whether the agent pod cannot settle a doubt that began at `since`.
 fn pod_had_its_turn(view: &View<'_>, node: &Node, since: Moment) -> bool {
     let (now, pod) = (view.now, &node.requests);
-    let is_stalled = now.since(view.after_outages(node, since)) >= SHARED_CAUSE_AFTER;
+    let is_stalled = view.has_outlasted_echoes(node, since);
     if !pod.works() {
         true
     } else if pod.is_bound() {
@@ -128,7 +206,7 @@ fn pod_had_its_turn(view: &View<'_>, node: &Node, since: Moment) -> bool {
     }
 }
 
-/// A host that answers is not marked during a shared cause, or on the strength of its Node alone if
+/// A running kubelet is not marked during a shared cause, or on the strength of its Node alone if
 /// its kubelet completes TLS handshakes. Verifiers need a moment to find that out.
 fn mark_may_follow(view: &View<'_>, node: &Node, since: Moment) -> bool {
     let case = node.case.as_ref();
@@ -137,7 +215,7 @@ fn mark_may_follow(view: &View<'_>, node: &Node, since: Moment) -> bool {
         .is_within(view.now, HEARD_WITHIN)
         && case.and_then(Suspicion::dead_port_since).is_none();
     let is_verified = view.now.since(node.suspected_at().at_least(since)) >= ECHO_WITHIN;
-    let may_be_shared = view.breakers.shared_cause().is_some() && !node.is_missed();
+    let may_be_shared = stays_held(view, node, since) && !node.is_missed();
     view.silence_began(node).is_some() || (is_verified && !answers_tls && !may_be_shared)
 }
 

@@ -45,13 +45,19 @@ pub struct Routes {
     pub agent_runs: bool,
     /// The state of requests through the Node.
     pub node: NodeRoute,
+    /// The kubelet's minor version, such as 34. `None` stands for a version that answers through the Node.
+    pub kubelet_minor: Option<u8>,
 }
 
 impl Routes {
     /// Returns the routes with these values.
     #[must_use]
     pub const fn new(agent_runs: bool, node: NodeRoute) -> Self {
-        Self { agent_runs, node }
+        Self {
+            agent_runs,
+            node,
+            kubelet_minor: None,
+        }
     }
 }
 

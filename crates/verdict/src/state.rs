@@ -445,7 +445,8 @@ impl Node {
     /// Since when its Node has had an open request whose silence counts.
     pub(crate) fn node_request_since(&self) -> Option<Moment> {
         let open_since = self.node_requests.open_since();
-        open_since.filter(|_| !self.ignores_node_requests())
+        let is_bound = self.node_requests.unproven_minor().is_none();
+        open_since.filter(|_| is_bound && !self.ignores_node_requests())
     }
 
     /// Whether its kubelet has outlived a request through the Node, as one might whose version no longer

@@ -85,6 +85,7 @@ impl Facts {
                 latest_try_age: secs(0),
                 first_try_age: secs(0),
                 node_try_age: None,
+                may_answer_through_node: false,
                 no_heartbeat_for: secs(0),
                 no_heartbeat_since: at(100),
                 heartbeats_expire_after: secs(60),

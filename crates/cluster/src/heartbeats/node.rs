@@ -65,7 +65,9 @@ impl Router {
         } else {
             NodeRoute::Idle
         };
-        Routes::new(agent_runs, through_node)
+        let mut routes = Routes::new(agent_runs, through_node);
+        routes.kubelet_minor = self.gate.store.kubelet_minor(node);
+        routes
     }
 
     /// Sends a request through each Node that `next` returns, while fewer than [`REQUESTS_AT_ONCE`] are

@@ -204,6 +204,13 @@ impl NodeView {
         &self.status.node_info.kubelet_version
     }
 
+    /// The kubelet's minor version. One that is not `v1.MINOR` counts as newer than all others.
+    pub(crate) fn kubelet_minor(&self) -> u8 {
+        let rest = self.kubelet_version().strip_prefix("v1.");
+        let minor = rest.and_then(|rest| rest.split('.').next()?.parse().ok());
+        minor.unwrap_or(u8::MAX)
+    }
+
     /// Whether the status has a heartbeat request. A kubelet reports its own version there, or nothing.
     pub(crate) fn has_request(&self) -> bool {
         let value = &self.status.node_info.kube_proxy_version;

@@ -82,6 +82,7 @@ struct Entry {
     boot_id: Box<str>,
     /// Whether its status has a heartbeat request.
     has_request: bool,
+    kubelet_minor: u8,
     labels: InternedLabels,
     /// Every IP address in its status.
     addresses: Box<[IpAddr]>,
@@ -134,6 +135,7 @@ impl NodeStore {
         entry.heartbeat = ready.and_then(|ready| ready.heartbeat);
         entry.boot_id = view.boot_id();
         entry.has_request = view.has_request();
+        entry.kubelet_minor = view.kubelet_minor();
         entry.set_hold(seen, view);
         state.interner.assign(&mut entry.labels, view.labels());
         entry.addresses = view.listed_addresses().into_iter().collect();
@@ -190,6 +192,10 @@ impl NodeStore {
     pub(crate) fn has_request(&self, name: &NodeName) -> bool {
         let state = lock(&self.state);
         state.nodes.get(name).is_some_and(|entry| entry.has_request)
+    }
+
+    pub(crate) fn kubelet_minor(&self, name: &NodeName) -> Option<u8> {
+        Some(lock(&self.state).nodes.get(name)?.kubelet_minor)
     }
 
     pub(crate) fn hold(&self, name: &NodeName) -> Option<Hold> {
@@ -348,6 +354,7 @@ impl Entry {
             heartbeat: None,
             boot_id: Box::default(),
             has_request: false,
+            kubelet_minor: u8::MAX,
             labels: InternedLabels::default(),
             addresses: Box::default(),
             policy: None,

@@ -248,15 +248,23 @@ impl Rules {
             && facts.topology().kubelets_echo
             && interval.delays.are_bounded
             && !is_refused;
+        let is_throttled = self.settings.is_throttled(node, from);
         let watches = facts.echoes_since(node).is_some_and(|since| since <= from)
+            && !is_throttled
             && self.settings.kubelet_lag(node, from) < requests::SLOW;
         // A kubelet with a deaf watch may still owe the echo of a request from before the denial.
         let is_denied = is_refused && watches;
         let can_renew = interval.can_renew(node);
-        let are_refused = is_denied || state.pod_since.is_none() || !facts.topology().kubelets_echo;
+        let are_refused = is_denied
+            || is_throttled
+            || state.pod_since.is_none()
+            || !facts.topology().kubelets_echo;
         self.checker
             .set_requests_refused(node.0 as usize, are_refused);
-        let bad_token = self.hits(node, |it| matches!(it, Fault::TokenRejected { .. }));
+        self.checker
+            .set_kubelet(node.0 as usize, interval.kubelet(node));
+        let bad_token =
+            is_throttled || self.hits(node, |it| matches!(it, Fault::TokenRejected { .. }));
         let lacks_check = self.lacks_check(interval, node, bad_token);
         // A rejected token cuts the agent off from the proof, as a firewall would.
         let had_peers_until = |to| {

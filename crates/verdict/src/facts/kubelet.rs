@@ -45,6 +45,8 @@ pub(crate) struct Kubelet {
     pub(crate) first_try_age: Duration,
     /// For how long its Node has brought no echo; `None` unless the requests must and can go that way.
     pub(crate) node_try_age: Option<Duration>,
+    /// It can be asked through its Node, and has not had the time to answer there.
+    pub(crate) may_answer_through_node: bool,
 
     /// For how long reads of its Lease have shown no heartbeat.
     pub(crate) no_heartbeat_for: Duration,
@@ -118,6 +120,7 @@ impl View<'_> {
             latest_try_age: age(requests.tried_since()),
             first_try_age: age(requests.first_tried()),
             node_try_age: self.node_try_age(node),
+            may_answer_through_node: self.may_answer_through_node(node),
             no_heartbeat_for: heartbeats.silent_for(now),
             no_heartbeat_since: self.after_outages(node, now.before(heartbeats.silent_for(now))),
             heartbeats_expire_after: grace.max(heartbeats.two_observed_periods()),

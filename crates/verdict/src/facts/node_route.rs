@@ -1,13 +1,13 @@
 //! What a kubelet has done with heartbeat requests through its Node.
 //!
-//! Such a request always gets the full wait. Control requests prove only the path, because a kubelet
+//! Its silence is evidence only after the full wait. Control requests prove only the path, because a kubelet
 //! may have a slower status loop than the others, or a hung runtime.
 
 use std::time::Duration;
 
 use swimlet_protocol::Moment;
 
-use crate::constants::{NODE_CONTROL_LEAD, RENEWAL_SEEN_WITHIN, STATUS_LOOP};
+use crate::constants::{NODE_CONTROL_LEAD, NODE_ECHO_WITHIN, RENEWAL_SEEN_WITHIN, STATUS_LOOP};
 use crate::state::Node;
 use crate::suspicion::Suspicion;
 use crate::table::Port;
@@ -29,13 +29,26 @@ impl View<'_> {
             && !has_shut_down
     }
 
+    /// Whether the Node can carry a request, and the kubelet has not had the time to answer one since its
+    /// proof of life ended. The request may still wait for the rate limit.
+    pub(super) fn may_answer_through_node(&self, node: &Node) -> bool {
+        let requests = &node.node_requests;
+        if !self.may_ask_through_node(node) || requests.is_denied(self.now) {
+            return false;
+        }
+        let asked_at = requests.open_since().or(requests.unechoed_since());
+        let since = asked_at.map(|at| self.after_outages(node, node.doubted_since().at_least(at)));
+        let wait = NODE_ECHO_WITHIN.max(2 * self.echoes.through_node.slowest());
+        since.is_none_or(|since| self.now.since(since) < wait)
+    }
+
     /// Since when the silence of the open request counts.
     pub(crate) fn node_unanswered_since(&self, node: &Node) -> Option<Moment> {
         self.node_silence_start(node, node.node_request_since()?)
     }
 
     /// A request from `asked_at` counts from the last proof of life, and a TLS answer is one here.
-    fn node_silence_start(&self, node: &Node, asked_at: Moment) -> Option<Moment> {
+    pub(crate) fn node_silence_start(&self, node: &Node, asked_at: Moment) -> Option<Moment> {
         let tls_answered_at = node.case.as_ref().and_then(Suspicion::tls_answered_at);
         let since = tls_answered_at.at_least(asked_at.max(self.doubt(node)?.since));
         // The full wait outlasts a deaf watch, but not the status loop that follows its end. A loss
@@ -63,6 +76,7 @@ impl View<'_> {
         let since = asked_at.and_then(|at| self.node_silence_start(node, at));
         since.is_some_and(|since| self.outlasts_node_echoes(node, since))
             && self.may_ask_through_node(node)
+            && node.node_requests.unproven_minor().is_none()
     }
 
     fn outlasts_node_echoes(&self, node: &Node, since: Moment) -> bool {

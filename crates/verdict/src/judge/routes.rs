@@ -45,13 +45,18 @@ impl Judge {
         let Some(slot) = self.world.nodes.slot_by_name(name) else {
             return;
         };
+        let unproven = self.node_requester.unproven(routes.kubelet_minor);
         let node = &mut self.world.nodes[slot];
         node.requests.set_container(self.now, routes.agent_runs);
+        node.node_requests.set_unproven_minor(unproven);
         if let Some(echo) = node.node_requests.update(self.now, routes.node) {
             if !node.was_down_since(echo.asked_at) {
                 self.echoes.through_node.record(echo);
             }
             self.requester.counters().echoes += 1;
+            if let Some(minor) = unproven {
+                self.node_requester.prove(minor, &mut self.world.nodes);
+            }
             self.note_echo(slot);
         }
         self.evaluate_if_pending(slot);

@@ -140,3 +140,61 @@ fn a_running_pod_gives_way_to_the_node_once_no_pod_has_echoed_for_a_while() {
         ],
     );
 }
+
+/// A host that answers, whose kubelet has ignored a request through its pod since 60 s.
+fn ignoring_its_pod() -> Scene {
+    let mut scene = in_doubt();
+    scene.node.ask(60);
+    scene.node.record_doubt(at(100), Some(at(60)));
+    scene.node.contact.record_packet(at(100));
+    scene
+}
+
+#[test]
+fn a_host_that_answers_is_asked_through_its_node_before_its_mark() {
+    each_prevents(
+        &ignoring_its_pod(),
+        is_asked,
+        &[
+            |scene| scene.node.record_doubt(at(100), Some(at(88))),
+            |scene| scene.node.contact = node(0).contact,
+            |scene| drop(scene.breakers.set_shared_cause(at(99), Some(3))),
+        ],
+    );
+}
+
+#[test]
+fn a_held_node_is_asked_if_its_kubelet_is_dead_or_its_hold_is_about_to_end() {
+    let mut scene = ignoring_its_pod();
+    scene.breakers.set_shared_cause(at(99), Some(3));
+    let is_held_at = |now| {
+        let view = View {
+            now: at(now),
+            ..scene.view()
+        };
+        stays_held(&view, &scene.node, at(60))
+    };
+    assert!(is_held_at(609) && !is_held_at(610));
+    scene.node.verify(97, &[REFUSAL]);
+    assert!(!stays_held(&scene.view(), &scene.node, at(60)));
+}
+
+#[test]
+fn a_mark_waits_two_status_loops_for_the_node_unless_that_route_fails() {
+    each_prevents(
+        &ignoring_its_pod(),
+        |scene| scene.facts().kubelet.may_answer_through_node,
+        &[
+            |scene| scene.node.ask_through_node(78),
+            |scene| scene.api.set_leases_suffice(true),
+            |scene| scene.node.node_requests = Default::default(),
+            |scene| {
+                scene.node.node_requests.request(at(99));
+                scene.node.node_requests.fail();
+            },
+        ],
+    );
+    let mut scene = ignoring_its_pod();
+    scene.node.ask_through_node(79);
+    assert!(scene.facts().kubelet.may_answer_through_node);
+}

@@ -24,8 +24,15 @@ pub(crate) enum Chance {
 /// Protects a live node behind a firewall, which looks crashed to witnesses. Its kubelet must have left an
 /// *accepted* request unanswered or missed a renewal: a request that failed never reached it. With
 /// neither, it gets Kubernetes' grace period, and the full wait for a request through its Node.
+///
+/// It also protects a kubelet that the API server throttles. Its proof check and its pod's echo then fail,
+/// but its Node's status has the priority of its Lease. So a host that answers is asked there too.
 pub(crate) fn chance_to_object(facts: &Facts, mark: Ruling) -> Chance {
     let kubelet = &facts.kubelet;
+    let host_answers = matches!(mark.verdict, Verdict::KubeletDown | Verdict::ApiCutOff);
+    if host_answers && kubelet.may_answer_through_node {
+        return Chance::AwaitsEcho;
+    }
     if mark.verdict != Verdict::Unreachable || kubelet.is_silent {
         return Chance::Had;
     }

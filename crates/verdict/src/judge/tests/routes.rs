@@ -107,3 +107,65 @@ fn suspects_wait_for_a_backlog_unless_requests_fail_anyway() {
     judge.requester.record_failure(judge.now, None);
     assert_eq!(room(&judge), usize::MAX);
 }
+
+fn set_route(scene: &mut Scene, number: u64, route: NodeRoute, minor: u8) {
+    let name = scene.peer(number).name().clone();
+    let mut routes = Routes::new(true, route);
+    routes.kubelet_minor = Some(minor);
+    scene.judge.set_routes(at(100), &name, routes);
+}
+
+/// The nodes 0 and 3 have kubelet 1.39, node 2 has 1.40, and node 0 has been asked since 50 s.
+fn with_untested_kubelets() -> Scene {
+    let mut scene = without_leases();
+    scene.node_mut().ask_through_node(50);
+    set_route(&mut scene, 0, NodeRoute::Requested, 39);
+    for (number, minor) in [(1, 38), (2, 40), (3, 39)] {
+        set_route(&mut scene, number, NodeRoute::Idle, minor);
+    }
+    scene
+}
+
+#[test]
+fn the_silence_of_an_untested_version_counts_once_that_version_has_answered() {
+    let mut scene = with_untested_kubelets();
+    for (number, minor, counts) in [(1, 38, false), (2, 40, false), (3, 39, true)] {
+        set_route(&mut scene, number, NodeRoute::Requested, minor);
+        set_route(&mut scene, number, NodeRoute::Idle, minor);
+        assert!(
+            scene.peer(number).echoed_since(at(100)),
+            "every answer counts"
+        );
+        assert_eq!(
+            scene.node().node_request_since().is_some(),
+            counts,
+            "{minor}"
+        );
+    }
+    set_route(&mut scene, 4, NodeRoute::Requested, 39);
+    assert!(scene.peer(4).node_request_since().is_some());
+}
+
+#[test]
+fn a_suspect_of_an_untested_version_gets_a_control_of_that_version() {
+    let mut scene = with_untested_kubelets();
+    scene.judge.echoes.through_node.record(prompt_echo(99));
+    let control = |scene: &Scene| {
+        let mut judge = scene.judge.clone();
+        judge.node_requester = Default::default();
+        let slot = judge.node_requester.next_control(&judge.view());
+        slot.map(|slot| judge.world.nodes[slot].seen.key)
+    };
+    assert_eq!(control(&scene), Some(MemberKey(3)));
+    set_route(&mut scene, 4, NodeRoute::Idle, 39);
+    for number in 1..=3 {
+        assert!(control(&scene).is_some());
+        set_route(&mut scene, number, NodeRoute::Requested, 39);
+        scene.peer(number).record_doubt(at(100), None);
+    }
+    assert_eq!(
+        control(&scene),
+        None,
+        "three healthy kubelets ignore theirs"
+    );
+}

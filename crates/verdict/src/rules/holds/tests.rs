@@ -130,6 +130,56 @@ fn a_shared_cause_holds_only_the_marks_that_it_could_explain() {
 }
 
 #[test]
+fn a_dead_kubelet_is_held_only_while_its_pods_may_serve() {
+    let mut due = crash(|due| due.limits.has_shared_cause = true);
+    due.mark.verdict = Verdict::KubeletDown;
+    each_causes(
+        &due,
+        Due::is_held,
+        &[
+            |due| due.facts.kubelet.has_host_lost_api = true,
+            |due| due.limits.have_most_kubelets_failed = true,
+        ],
+    );
+    due.facts.kubelet.has_host_lost_api = true;
+    due.limits.have_most_kubelets_failed = true;
+    each_prevents(
+        &due,
+        Due::is_held,
+        &[|due| due.facts.peers.has_lost_agent_and_kubelet = true],
+    );
+}
+
+#[test]
+fn a_shared_cause_holds_a_kubelet_that_ignores_requests_for_ten_minutes() {
+    let mut due = crash(|due| due.limits.has_shared_cause = true);
+    due.mark.verdict = Verdict::ApiCutOff;
+    due.facts = Facts::cut_off_from_api();
+    (due.facts.now, due.facts.kubelet.ignores_requests) = (at(650), true);
+    each_causes(
+        &due,
+        Due::is_held,
+        &[
+            |due| due.facts.now = at(649),
+            |due| due.facts.kubelet.ignores_requests = false,
+        ],
+    );
+}
+
+#[test]
+fn only_a_host_that_answers_waits_for_its_nodes_answer() {
+    let due = crash(|due| due.facts.kubelet.may_answer_through_node = true);
+    each_causes(
+        &due,
+        |due| due.chance() == Chance::AwaitsEcho,
+        &[
+            |due| due.mark.verdict = Verdict::KubeletDown,
+            |due| due.mark.verdict = Verdict::ApiCutOff,
+        ],
+    );
+}
+
+#[test]
 fn a_leader_in_a_minority_marks_nothing_that_a_partition_could_explain() {
     let mut due = crash(|due| due.limits.seen.alive = 5);
     assert_eq!(due.held_by(), Some(Rule::BrakeMinority));
