@@ -453,3 +453,36 @@ metadata:
 spec:
   policyName: swimlet-endpoints
   validationActions: [Deny]
+---
+# `helm uninstall` and `kubectl delete` print this warning, because they delete the Deployment before the policy. Unlike
+# a Helm hook, it needs no pod and no further permission, leaves nothing behind, and cannot fail an uninstall.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: swimlet-uninstall
+spec:
+  failurePolicy: Ignore
+  matchConstraints:
+    matchPolicy: Equivalent
+    namespaceSelector: {}
+    objectSelector: {}
+    resourceRules:
+      - apiGroups: [apps]
+        apiVersions: ["*"]
+        operations: [DELETE]
+        resources: [deployments]
+        resourceNames: [swimlet-aggregator]
+        scope: "*"
+  validations:
+    - message: >-
+        this is only a reminder, and the deletion goes on. If node Leases are slow or off, restore them now: without
+        swimlet, Kubernetes needs minutes to notice a failed node. See docs/operate/upgrade.md#uninstall
+      expression: "false"
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: swimlet-uninstall
+spec:
+  policyName: swimlet-uninstall
+  validationActions: [Warn]

@@ -8,6 +8,7 @@
 )]
 
 mod scheduling;
+mod uninstall;
 mod values;
 
 use std::path::Path;
