@@ -5,6 +5,7 @@
 //! every other `hostNetwork` pod (docs/adr/0019).
 
 mod delays;
+mod startup;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -30,6 +31,7 @@ use swimlet_transport::Transport;
 use swimlet_verdict::{ApiHealth, Profile, WatchHealth};
 use tokio::sync::{mpsc, watch};
 
+pub(super) use self::startup::LateRoutes;
 use super::auth::{Authorizer, Refusal};
 use super::connections::SharedLedger;
 use super::incidents::Recorder;

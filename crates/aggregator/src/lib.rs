@@ -34,7 +34,7 @@ mod view;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use serde_json::Value;
 use swimlet_cluster::election::Timing;
 use swimlet_cluster::pod_network::PodNetwork;
@@ -48,7 +48,6 @@ use swimlet_roles::aggregator::Config as RoleConfig;
 use swimlet_telemetry::admin::{self, Metrics, Readiness};
 use swimlet_transport::{Revocations, Transport};
 use swimlet_verdict::{Config as JudgeConfig, Profile};
-use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
@@ -168,7 +167,7 @@ pub async fn run(
 ) -> anyhow::Result<()> {
     let metrics = Metrics::install(Role::Aggregator).context("cannot set up metrics")?;
     let readiness = Readiness::new(READY_CONDITIONS);
-    let listener = admin::bind(config.member.admin_bind).await?.into_std()?;
+    let listener = admin::bind(config.member.admin_bind).await?;
     let mut tasks = Tasks::new(shutdown.stop_token());
     let addresses = Addresses::choose(&mut config.member)?;
     tasks.spawn_until_stop("address watch", addresses.watch(readiness.clone()));
@@ -178,13 +177,12 @@ pub async fn run(
     // Separate connections, so that a flood of TokenReviews cannot delay a write.
     let reviewer = clients.separate()?;
     // Serve the liveness probe while waiting for the certificate, or the kubelet restarts the pod.
-    let early_listener = TcpListener::from_std(listener.try_clone()?)?;
-    let router = admin::router(metrics.clone(), readiness.clone());
+    let v1 = http::LateRoutes::default();
+    let router = v1.behind(admin::router(metrics, readiness.clone()));
+    let serve = supervisor::serve_admin(listener, router, tasks.stop.clone());
+    tasks.spawn("admin endpoint", serve);
     let (member, ca_rotation, [network_trust, cleaner_trust]) = tokio::select! {
         member = member_spec(&config, &reviewer, &mut tasks) => member,
-        () = supervisor::serve_admin(early_listener, router, shutdown.stop_token()) => {
-            bail!("the admin endpoint stopped")
-        }
         signal = shutdown.signalled() => {
             info!(signal, "stopping before a certificate was obtained");
             return Ok(());
@@ -208,11 +206,7 @@ pub async fn run(
     };
     let record = record_incidents(&sources, &reviewer, &config, &mut tasks);
     let auth = Authorizer::new(reviewer, config.lease_namespace.clone());
-    let v1 = http::router(sources, auth);
-    let router = admin::router(metrics, readiness.clone()).merge(v1);
-    let listener = TcpListener::from_std(listener)?;
-    let serve = supervisor::serve_admin(listener, router, tasks.stop.clone());
-    tasks.spawn("admin endpoint", serve);
+    v1.set(http::router(sources, auth));
     let (edge, member) = (aggregator.edge.clone(), aggregator.member.clone());
     tasks.spawn_until_stop("readiness", update_readiness(edge, member, readiness));
     let drain = || async {

@@ -13,6 +13,7 @@ mod fencing;
 mod history;
 mod network;
 mod overload;
+mod startup;
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
