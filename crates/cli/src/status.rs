@@ -1,5 +1,7 @@
 //! `swimlet status`: an overview of the cluster.
 
+mod state;
+
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 
@@ -7,6 +9,7 @@ use jiff::Timestamp;
 use serde::Serialize;
 use swimlet_verdict::Verdict;
 
+use self::state::state;
 use super::aggregators::{self, AggregatorPod, Discovery};
 use super::cluster::Cluster;
 use super::down::{Down, is_down, is_unchecked};
@@ -161,90 +164,6 @@ fn page(overview: &Overview) -> Page {
     aggregators(&mut page, &discovery.aggregators);
     show_errors(&mut page, discovery);
     page
-}
-
-/// Returns the first line, which says whether swimlet can mark nodes and how many are down. The
-/// status page uses the same terms.
-fn state(overview: &Overview) -> (String, Tone) {
-    let best = overview.discovery.best();
-    if overview.overload.is_some() && !best.is_some_and(|status| status.leads) {
-        let text = "Degraded: the leader is too busy to report its state";
-        return (text.to_owned(), Tone::Bad);
-    }
-    let in_tree = remaining_detection(best);
-    let Some(status) = best else {
-        if overview.discovery.may_have_leader() {
-            let text = "Unknown: swimlet may be working".to_owned();
-            return (text, Tone::Warning);
-        }
-        return (format!("Unavailable. {in_tree}"), Tone::Bad);
-    };
-    let (nodes, tone) = count_down(overview, status);
-    let expired = &overview.expired_certificates;
-    if !status.leads {
-        (
-            format!("Unavailable: there is no leader, so swimlet marks no nodes. {in_tree}"),
-            Tone::Bad,
-        )
-    } else if !(status.edge.api_answers && status.edge.nodes_fresh) {
-        (
-            "Degraded: the leader has no current data from the API server, so swimlet marks no \
-             nodes"
-                .to_owned(),
-            Tone::Bad,
-        )
-    } else if status.paused.is_some() {
-        (
-            format!("Paused: {nodes}; swimlet marks no nodes"),
-            Tone::Warning,
-        )
-    } else if !expired.is_empty() {
-        let text = format!(
-            "Degraded: {nodes}; peers reject the expired certificate of the aggregator on {}. Check \
-             the clock there",
-            expired.join(", ")
-        );
-        (text, Tone::Bad)
-    } else if status.shared_cause.is_some() {
-        (
-            format!("Restricted: {nodes}; many nodes lack proof of life from a shared cause"),
-            Tone::Bad,
-        )
-    } else if !restricting_breakers(status).is_empty() {
-        (
-            format!("Restricted: {nodes}; a circuit breaker has tripped"),
-            Tone::Bad,
-        )
-    } else {
-        (format!("Working: {nodes}"), tone)
-    }
-}
-
-/// Counts the nodes that are down or cut off. Without the Ready conditions, the verdicts give only a
-/// lower bound.
-fn count_down(overview: &Overview, status: &v1::Status) -> (String, Tone) {
-    let by_verdict = &status.nodes.by_verdict;
-    let all = count(by_verdict.values().sum::<u32>().into(), "node");
-    let Some(down) = &overview.down else {
-        let known = by_verdict
-            .iter()
-            .filter(|(verdict, _)| is_down(verdict, false));
-        let known: u32 = known.map(|(_, count)| count).sum();
-        return (format!("at least {known} of {all} down"), Tone::Warning);
-    };
-    let is_cut_off = |node: &&v1::Standing| {
-        node.verdict == Verdict::MeshCutOff.as_str() && !down.contains(&node.name)
-    };
-    let cut_off = overview.nodes.iter().filter(is_cut_off).count();
-    let mut text = format!("{} of {all} down", down.len());
-    if !overview.down_unmarked.is_empty() {
-        text = format!("{text} ({} not marked)", overview.down_unmarked.len());
-    }
-    if cut_off > 0 {
-        text = format!("{text}, {cut_off} cut off from peers");
-    }
-    let is_well = down.is_empty() && cut_off == 0;
-    (text, if is_well { Tone::Good } else { Tone::Warning })
 }
 
 /// Says what detects failures without a leader. It promises no time, because whatever stops the

@@ -2,6 +2,7 @@
 //! ones.
 
 mod admission;
+mod aggregators;
 mod brief_outages;
 mod cleaners;
 mod cpu;
@@ -32,13 +33,10 @@ use super::super::text::{age, as_u64, count};
 use super::facts::{Facts, NodeFacts};
 use super::workloads::AGENTS;
 use super::{Check, Health};
-use crate::aggregators::AggregatorPod;
 use swimlet_api::v1;
 
 /// The oldest minor version of Kubernetes that `.ci/compat` tests.
 const MINOR_MIN: u32 = 30;
-/// The replicas in the manifests, so that one can fail while another is being updated.
-const AGGREGATORS: usize = 3;
 /// The tolerated clock skew. Only certificate validation depends on wall clocks, and a certificate
 /// is valid from some minutes before it is issued.
 const CLOCK_AHEAD_MAX_S: i64 = 300;
@@ -64,7 +62,7 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
     checks.extend(workloads::checks(facts));
     checks.extend(workloads::startup(facts));
     checks.extend(cpu::checks(facts));
-    checks.push(aggregators(facts));
+    checks.push(aggregators::check(facts));
     let is_installed = !facts.workloads.lacks_aggregators || !facts.discovery.found_no_pods();
     checks.extend(is_installed.then(|| leader::check(facts)));
     checks.push(clocks(facts));
@@ -150,151 +148,6 @@ fn user_permissions(facts: &Facts) -> Option<Check> {
         );
         Check::unknown("your rights", reason)
     })
-}
-
-fn aggregators(facts: &Facts) -> Check {
-    let name = "aggregators";
-    let replicas = &facts.discovery.aggregators;
-    let pods = format!(
-        "kubectl -n {} get pods -l app.kubernetes.io/component=aggregator -o wide",
-        facts.namespace
-    );
-    if facts.workloads.is_terminating {
-        return unfinished_uninstall(&facts.namespace);
-    }
-    if facts.discovery.found_no_pods() {
-        return no_aggregators(facts);
-    }
-    let unresponsive: Vec<String> = replicas
-        .iter()
-        .filter(|aggregator| aggregator.status.is_none())
-        .map(|aggregator| {
-            let why = aggregator.error.as_deref().unwrap_or("not queried");
-            let (pod, state) = (&aggregator.pod, &aggregator.state);
-            match aggregator.node.as_str() {
-                "" => format!("{pod} ({state}): {why}"),
-                node => format!("{pod} on {node} ({state}): {why}"),
-            }
-        })
-        .collect();
-    let responding = replicas.len() - unresponsive.len();
-    if facts.discovery.is_unknown() {
-        return unqueried_aggregators(facts, &unresponsive);
-    }
-    if responding == 0 {
-        let mut reason = format!(
-            "0 of {} respond. {}",
-            replicas.len(),
-            unresponsive.join(". ")
-        );
-        if !facts.discovery.errors.is_empty() {
-            reason = format!("{reason}. {}", facts.discovery.errors.join(". "));
-        }
-        if !facts.warnings.is_empty() {
-            reason = format!("{reason}. Warnings: {}", facts.warnings.join("; "));
-        }
-        return Check::broken(name, reason).next(pods);
-    }
-    if !unresponsive.is_empty() {
-        let reason = format!(
-            "{responding} of {} respond. {}",
-            replicas.len(),
-            unresponsive.join(". ")
-        );
-        return Check::warning(name, reason).next(pods);
-    }
-    if responding < AGGREGATORS {
-        let reason = format!(
-            "only {responding} of {AGGREGATORS} replicas: no standby during a rolling update"
-        );
-        if facts.workloads.rejects_aggregators() {
-            return Check::warning(name, format!("{reason}; see `{}`", workloads::NAME));
-        }
-        let scale = format!(
-            "kubectl -n {} scale deployment swimlet-aggregator --replicas={AGGREGATORS}",
-            facts.namespace
-        );
-        return Check::warning(name, reason).next(scale);
-    }
-    check_spread(facts, responding)
-}
-
-/// Only a pod that is known to have failed is a finding.
-fn unqueried_aggregators(facts: &Facts, pods: &[String]) -> Check {
-    let discovery = &facts.discovery;
-    let mut parts = vec![discovery.why_no_status()];
-    parts.extend(pods.iter().chain(&discovery.errors).map(String::as_str));
-    let mut pods = discovery.aggregators.iter();
-    let health = if pods.all(AggregatorPod::is_unknown) {
-        Health::Unknown
-    } else {
-        Health::Warning
-    };
-    Check::new("aggregators", health, parts.join(". "))
-}
-
-fn unfinished_uninstall(namespace: &str) -> Check {
-    let reason = format!(
-        "namespace {namespace} is being deleted, so nothing can be installed there. A pod on a \
-         node that is down keeps it Terminating"
-    );
-    Check::broken("aggregators", reason).next(format!(
-        "kubectl -n {namespace} delete pods -l app.kubernetes.io/name=swimlet --force"
-    ))
-}
-
-/// Advises an installation only if the Deployment is known to be missing.
-fn no_aggregators(facts: &Facts) -> Check {
-    let (name, namespace) = ("aggregators", &facts.namespace);
-    let mut reason = format!("there are no aggregator pods in namespace {namespace}");
-    if facts.workloads.rejects_aggregators() {
-        return Check::broken(name, format!("{reason}; see `{}`", workloads::NAME));
-    }
-    if facts.workloads.lacks_aggregators {
-        let reason = format!("{reason}: swimlet is not installed there");
-        return Check::broken(name, reason).next(APPLY);
-    }
-    if !facts.warnings.is_empty() {
-        reason = format!("{reason}. Warnings: {}", facts.warnings.join("; "));
-    }
-    let describe = format!("kubectl -n {namespace} describe deployment swimlet-aggregator");
-    Check::broken(name, reason).next(describe)
-}
-
-/// Checks that no single host or zone failure takes down all aggregators.
-fn check_spread(facts: &Facts, responding: usize) -> Check {
-    let name = "aggregators";
-    let hosts: BTreeSet<&str> = facts
-        .discovery
-        .aggregators
-        .iter()
-        .map(|s| s.node.as_str())
-        .collect();
-    let nodes = facts.nodes.as_deref().unwrap_or_default();
-    let zones: BTreeSet<&str> = nodes.iter().map(|node| node.zone.as_str()).collect();
-    let zone_of: BTreeMap<&str, &str> = nodes
-        .iter()
-        .map(|n| (n.name.as_str(), n.zone.as_str()))
-        .collect();
-    let aggregator_zones: BTreeSet<&str> = hosts
-        .iter()
-        .filter_map(|host| zone_of.get(host).copied())
-        .collect();
-    let all = format!(
-        "{responding} respond, on {} in {}",
-        count(as_u64(hosts.len()), "host"),
-        count(as_u64(aggregator_zones.len().max(1)), "zone")
-    );
-    if hosts.len() < responding || (aggregator_zones.len() == 1 && zones.len() > 1) {
-        let reason = format!(
-            "{all}: a single failure can take them all down, leaving only Kubernetes' slower \
-             detection"
-        );
-        return Check::warning(name, reason).next(
-            "kubectl get nodes -L topology.kubernetes.io/zone   # find other nodes to run them on",
-        );
-    }
-    Check::ok(name, all)
 }
 
 fn clocks(facts: &Facts) -> Check {
