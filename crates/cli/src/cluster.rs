@@ -24,6 +24,11 @@ pub(super) const API_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) const LEASE_RECHECK_DELAY: Duration = Duration::from_secs(5);
 /// The largest response that is read. Large lists, such as that of all Nodes, are read in pages.
 const BODY_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// hyper-util's errors for a SOCKS5 proxy that wants a login. They blame the proxy, but kube offers none.
+const SOCKS_LOGIN_ERRORS: [&str; 2] = [
+    "server does not support user/pass authentication",
+    "server implements authentication incorrectly",
+];
 
 /// Why the command cannot connect to the cluster.
 #[derive(Debug, thiserror::Error)]
@@ -78,8 +83,12 @@ pub(super) enum ConnectError {
 }
 
 impl ConnectError {
-    /// Explains a TLS error, and passes any other to `otherwise`.
-    fn tls_or(why: String, otherwise: impl FnOnce(String) -> Self) -> Self {
+    /// Explains an error of TLS or of a SOCKS5 login, and passes any other to `otherwise`.
+    fn explain_or(why: String, otherwise: impl FnOnce(String) -> Self) -> Self {
+        if SOCKS_LOGIN_ERRORS.iter().any(|error| why.contains(error)) {
+            let why = "the SOCKS5 proxy requires a login, and swimlet cannot send one";
+            return Self::Unusable(why.to_owned());
+        }
         match tls::cause(&why) {
             Some(cause) => Self::Unusable(format!("{cause} ({why})")),
             None => otherwise(why),
@@ -117,7 +126,7 @@ impl Cluster {
         let server = kube.cluster_url.to_string();
         let impersonates = kube.auth_info.impersonate.is_some();
         let mut client = tls::client(kube)
-            .map_err(|error| ConnectError::tls_or(error.to_string(), ConnectError::Unusable))?;
+            .map_err(|error| ConnectError::explain_or(error.to_string(), ConnectError::Unusable))?;
         if let Some(session) = session {
             let authenticated = session.authenticate(client).await;
             client = authenticated.map_err(ConnectError::Refresh)?;
@@ -140,7 +149,7 @@ impl Cluster {
         let server = || self.server.clone();
         let response = self.send("/version", None, API_TIMEOUT).await;
         let response = response.map_err(|fault| {
-            ConnectError::tls_or(fault.to_string(), |why| ConnectError::Unreachable {
+            ConnectError::explain_or(fault.to_string(), |why| ConnectError::Unreachable {
                 server: server(),
                 why,
             })

@@ -2,14 +2,15 @@
 //!
 //! kube differs in these ways: a missing file in `KUBECONFIG` is an error, an empty
 //! `current-context` overrides that of the next file, an empty field counts as set, base64 must be
-//! on one line, and `NO_PROXY` is matched against the proxy's address instead of the server's.
+//! on one line, `socks5h` is unknown, and `NO_PROXY` must have no empty entry and is matched against
+//! the proxy's address instead of the server's.
 
 use std::path::{Path, PathBuf};
 
 use http::Uri;
 use hyper_util::client::proxy::matcher::Matcher;
 use kube::Config;
-use kube::config::{Context, KubeConfigOptions, Kubeconfig, KubeconfigError};
+use kube::config::{AuthInfo, Cluster, ExecAuthCluster, Kubeconfig, KubeconfigError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
@@ -33,8 +34,7 @@ pub struct Loaded {
 /// `context`, or else the current context.
 ///
 /// # Errors
-/// If the file or context is missing or invalid, or if a proxy is set and kube cannot parse
-/// `NO_PROXY`.
+/// If the file or context is missing or invalid.
 pub async fn read(path: Option<&Path>, context: Option<String>) -> Result<Config, KubeconfigError> {
     Ok(load(path, context).await?.config)
 }
@@ -49,22 +49,69 @@ pub async fn load(path: Option<&Path>, context: Option<String>) -> Result<Loaded
         None => default_paths()?,
     };
     let file = merged(&files)?;
-    let configured = proxy_in(&file, context.as_deref());
-    let user = context_in(&file, context.as_deref()).and_then(|context| context.user.clone());
-    let options = KubeConfigOptions {
-        context,
-        ..KubeConfigOptions::default()
-    };
-    let mut config = Config::from_custom_kubeconfig(file, &options).await?;
-    config.proxy_url = match configured {
+    let name = context.or(file.current_context);
+    let name = name.ok_or(KubeconfigError::CurrentContextNotSet)?;
+    let context = file.contexts.into_iter().find(|named| named.name == name);
+    let context = context.and_then(|named| named.context);
+    let context = context.ok_or(KubeconfigError::LoadContext(name))?;
+    let mut clusters = file.clusters.into_iter();
+    let cluster = clusters.find(|named| named.name == context.cluster);
+    let cluster = cluster.and_then(|named| named.cluster);
+    let cluster = cluster.ok_or(KubeconfigError::LoadClusterOfContext(context.cluster))?;
+    let mut users = file.auth_infos.into_iter();
+    let user = users.find(|named| Some(&named.name) == context.user.as_ref());
+    let user = user.and_then(|named| named.auth_info).unwrap_or_default();
+    let mut config = configure(&cluster, user)?;
+    if let Some(namespace) = context.namespace {
+        config.default_namespace = namespace;
+    }
+    Ok(Loaded {
+        config,
+        user: context.user,
+        files,
+    })
+}
+
+/// Replaces `Config::from_custom_kubeconfig`, which reads the proxy variables and fails on values
+/// that kubectl accepts.
+fn configure(cluster: &Cluster, user: AuthInfo) -> Result<Config, KubeconfigError> {
+    let server = cluster.server.as_ref();
+    let server = server.ok_or(KubeconfigError::MissingClusterUrl)?;
+    if !server.contains("://") {
+        let message = format!("the server {server:?} has no scheme; write https://{server}");
+        return Err(KubeconfigError::Parse(Box::new(serde::de::Error::custom(
+            message,
+        ))));
+    }
+    let mut config = Config::new(server.parse().map_err(KubeconfigError::ParseClusterUrl)?);
+    config.proxy_url = match cluster.proxy_url.as_deref().map(proxy_url) {
         Some(url) => Some(url.parse().map_err(KubeconfigError::ParseProxyUrl)?),
         None => proxy_to(&config.cluster_url),
     };
-    Ok(Loaded {
-        config,
-        user,
-        files,
-    })
+    config.accept_invalid_certs = cluster.insecure_skip_tls_verify.unwrap_or_default();
+    config.disable_compression = cluster.disable_compression.unwrap_or_default();
+    config.tls_server_name.clone_from(&cluster.tls_server_name);
+    // This reads the CA from its file or from base64.
+    let resolved = ExecAuthCluster::try_from(cluster)?;
+    if let Some(bundle) = &resolved.certificate_authority_data {
+        let mut blocks = pem::parse_many(bundle).map_err(KubeconfigError::ParseCertificates)?;
+        blocks.retain(|block| block.tag() == "CERTIFICATE");
+        config.root_cert = Some(blocks.into_iter().map(pem::Pem::into_contents).collect());
+    }
+    config.auth_info = user;
+    if let Some(exec) = &mut config.auth_info.exec {
+        exec.cluster = exec.provide_cluster_info.then_some(resolved);
+    }
+    Ok(config)
+}
+
+/// Returns a proxy's URL as kube needs it. With `socks5`, kube and Go both let the proxy resolve names.
+fn proxy_url(proxy: &str) -> String {
+    match proxy.split_once("://") {
+        None => format!("http://{proxy}"),
+        Some(("socks5h", address)) => format!("socks5://{address}"),
+        Some(_) => proxy.to_owned(),
+    }
 }
 
 /// Returns the proxy that `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY` select for `server`.
@@ -126,23 +173,6 @@ fn normalize<Entry: Serialize + DeserializeOwned>(entry: &mut Option<Entry>, emp
     }
 }
 
-/// Returns the named context, or else the current one.
-fn context_in<'a>(file: &'a Kubeconfig, context: Option<&str>) -> Option<&'a Context> {
-    let context = context.or(file.current_context.as_deref())?;
-    let mut contexts = file.contexts.iter();
-    let context = contexts.find(|named| named.name == context)?;
-    context.context.as_ref()
-}
-
-/// Returns the `proxy-url` of the context's cluster.
-fn proxy_in(file: &Kubeconfig, context: Option<&str>) -> Option<String> {
-    let cluster = &context_in(file, context)?.cluster;
-    let mut clusters = file.clusters.iter();
-    let cluster = clusters.find(|named| named.name == *cluster)?;
-    let url = cluster.cluster.as_ref()?.proxy_url.clone();
-    url.filter(|url| !url.is_empty())
-}
-
 /// Returns the proxy that the environment variables select for `server`.
 fn proxy(server: &Uri, variable: impl Fn(&str) -> Option<String>) -> Option<Uri> {
     let either = |name: &str| {
@@ -156,11 +186,7 @@ fn proxy(server: &Uri, variable: impl Fn(&str) -> Option<String>) -> Option<Uri>
     } else {
         "HTTP_PROXY"
     })?;
-    let proxy = if proxy.contains("://") {
-        proxy
-    } else {
-        format!("http://{proxy}")
-    };
+    let proxy = proxy_url(&proxy);
     let no_proxy = either("NO_PROXY").unwrap_or_default();
     let mut direct = vec![LOOPBACK];
     for entry in no_proxy.split(',').map(str::trim) {
@@ -184,6 +210,7 @@ fn proxy(server: &Uri, variable: impl Fn(&str) -> Option<String>) -> Option<Uri>
 
 #[cfg(test)]
 mod tests {
+    use kube::config::KubeConfigOptions;
     use temp_dir::TempDir;
 
     use super::*;
@@ -209,9 +236,35 @@ contexts: [{name: home, context: {cluster: home}}]
         });
         let file = merged(&paths).unwrap();
         assert_eq!(file.current_context.as_deref(), Some("home"));
-        assert_eq!(proxy_in(&file, None), None);
-        let proxy = proxy_in(&file, Some("work"));
-        assert_eq!(proxy.as_deref(), Some("http://bastion:3128"));
+        assert_eq!(file.clusters.len(), 2);
+    }
+
+    #[tokio::test]
+    async fn every_setting_is_read_as_by_kube() {
+        let folder = TempDir::new().unwrap();
+        let path = folder.child("config");
+        let block = |tag| pem::encode(&pem::Pem::new(tag, *b"content"));
+        let bundle = ["CERTIFICATE", "OTHER", "CERTIFICATE"].map(block).concat();
+        std::fs::write(folder.child("ca.pem"), bundle).unwrap();
+        let text = "
+current-context: a
+clusters:
+- name: c
+  cluster: {server: 'https://c:6443/prefix', certificate-authority: ca.pem, tls-server-name: other,
+    proxy-url: 'http://bastion:3128', insecure-skip-tls-verify: true, disable-compression: true}
+contexts: [{name: a, context: {cluster: c, user: a, namespace: team}}]
+users: [{name: a, user: {exec: {command: login, provideClusterInfo: true}}}]
+";
+        std::fs::write(&path, text).unwrap();
+        let mut ours = read(Some(&path), None).await.unwrap();
+        let proxy = ours.proxy_url.take().unwrap();
+        assert_eq!(proxy, "http://bastion:3128/");
+        let (file, options) = (merged(&[path]).unwrap(), KubeConfigOptions::default());
+        let mut theirs = Config::from_custom_kubeconfig(file, &options)
+            .await
+            .unwrap();
+        theirs.proxy_url = None;
+        assert_eq!(format!("{ours:#?}"), format!("{theirs:#?}"));
     }
 
     #[tokio::test]

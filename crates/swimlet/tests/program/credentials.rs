@@ -1,7 +1,8 @@
-//! Impersonation and OIDC refresh in the client commands, with the built binary.
+//! Impersonation, OIDC refresh and proxies in the client commands, with the built binary.
 
 mod impersonation;
 mod oidc;
+mod proxies;
 mod servers;
 
 use std::path::PathBuf;
