@@ -42,7 +42,7 @@ use super::request_view;
 use super::units::NAMES_MAX;
 use super::{Aggregator, view};
 use swimlet_api::v1;
-use swimlet_api::v1::live::Head;
+use swimlet_api::v1::live::{FailedMark, Head};
 use swimlet_api::v1::load::Load;
 use swimlet_member::handle::Handle;
 
@@ -369,13 +369,25 @@ async fn live(
     let head = || head(&sources);
     let response = live_cache.changes(&sources.queries, after.as_deref(), head);
     match response.await {
-        Ok(live) => Json(live).into_response(),
+        Ok(mut live) => {
+            live.failed_marks = failed_marks(&sources.edge);
+            Json(live).into_response()
+        }
         Err(LiveError::Stopped) => stopped(),
         Err(LiveError::TooManyRequests) => {
             let message = "too many status pages are open on this aggregator; close some\n";
             (StatusCode::TOO_MANY_REQUESTS, message).into_response()
         }
     }
+}
+
+fn failed_marks(edge: &KubeClientHandle) -> Vec<FailedMark> {
+    let failures = edge.failed_marks().into_iter().map(|(node, fault)| {
+        let mut failed = FailedMark::default();
+        (failed.node, failed.error) = (node.to_string(), fault.to_string());
+        failed
+    });
+    failures.collect()
 }
 
 /// Returns this aggregator's own state, for `/v1/live` and `/v1/status`.

@@ -14,6 +14,7 @@ mod facts;
 mod fencing;
 mod kueue;
 mod node_leases;
+mod node_webhooks;
 pub(super) mod pod_fault;
 mod rollouts;
 mod workloads;

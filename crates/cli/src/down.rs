@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use swimlet_api::v1::Standing;
-use swimlet_api::v1::live::{Cell, Update};
+use swimlet_api::v1::live::{Cell, FailedMark, Update};
 use swimlet_verdict::Verdict;
 use swimlet_verdict::constants::HEARD_WITHIN;
 
@@ -34,12 +34,15 @@ pub(super) struct Down {
     pub(super) all: BTreeSet<String>,
     /// Those of them that are not `Ready=Unknown`.
     pub(super) unmarked: BTreeSet<String>,
+    /// The latest failure to mark one of those.
+    pub(super) failed_mark: Option<FailedMark>,
 }
 
 impl From<Update> for Down {
-    fn from(Update { live, silent, .. }: Update) -> Self {
+    fn from(update: Update) -> Self {
+        let live = update.live;
         let word = |index: usize| live.words.get(index).map_or("", String::as_str);
-        let silent = BTreeSet::from_iter(silent);
+        let silent = BTreeSet::from_iter(update.silent);
         let mut down = Self::default();
         for Cell(name, _, verdict, _, ready, ..) in &live.nodes {
             let is_unknown = word(*ready) == "Unknown";
@@ -48,6 +51,8 @@ impl From<Update> for Down {
                 down.unmarked.extend((!is_unknown).then(|| name.clone()));
             }
         }
+        let mut failed_marks = update.failed_marks.into_iter();
+        down.failed_mark = failed_marks.find(|failed| down.unmarked.contains(&failed.node));
         down
     }
 }

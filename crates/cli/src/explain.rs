@@ -33,6 +33,9 @@ struct Explanation {
     node: String,
     /// The report of the leader, or else of the best standby.
     report: Option<v1::NodeReport>,
+    /// Why the leader's latest attempt to mark the node failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    mark_error: Option<String>,
     /// Decisions of all aggregators, oldest first.
     past: Vec<v1::Past>,
     /// The Node as the API server has it.
@@ -122,6 +125,7 @@ async fn gather(cluster: &Cluster, name: &str) -> Explanation {
     let report = reports
         .into_iter()
         .max_by_key(|report| (report.leads, Some(&report.told_by) == best.as_ref()));
+    let mark_error = mark_error(cluster, &discovery, name).await;
     let mut forbidden = false;
     let mut record_error = |what: &str, fault: Fault| {
         forbidden |= matches!(fault, Fault::Forbidden { .. });
@@ -130,6 +134,7 @@ async fn gather(cluster: &Cluster, name: &str) -> Explanation {
     let mut explanation = Explanation {
         node: name.to_owned(),
         report,
+        mark_error,
         past,
         fencing,
         ..Explanation::default()
@@ -150,6 +155,13 @@ async fn gather(cluster: &Cluster, name: &str) -> Explanation {
     explanation.connections = NodeConnections::gather(cluster, &mut discovery, name).await;
     explanation.discovery = discovery;
     explanation
+}
+
+async fn mark_error(cluster: &Cluster, discovery: &Discovery, node: &str) -> Option<String> {
+    discovery.best().filter(|status| status.writes.failed > 0)?;
+    let live: v1::live::Update = discovery.query_best(cluster, "live").await.ok()?;
+    let mut failed_marks = live.failed_marks.into_iter();
+    Some(failed_marks.find(|failed| failed.node == node)?.error)
 }
 
 /// Returns the permissions that `explain` needs besides those for querying the aggregators.
@@ -258,6 +270,9 @@ fn page(explanation: &Explanation) -> Page {
             );
             page.row("Hold", &text, Tone::Warning);
         }
+    }
+    if let Some(error) = &explanation.mark_error {
+        page.row("Mark failed", error, Tone::Bad);
     }
     explanation.fencing.show_policies(&mut page);
     match &explanation.report {
@@ -446,8 +461,16 @@ fn reporters_and_verifiers(page: &mut Page, report: &v1::NodeReport) {
 fn past(page: &mut Page, explanation: &Explanation) {
     if !explanation.past.is_empty() {
         page.heading("Earlier decisions");
-        for past in &explanation.past {
-            let outcome = past.outcome.as_ref().map(|o| format!(" [{o}]"));
+        // A failed mark is decided again every few seconds.
+        let is_repeat = |a: &v1::Past, b: &v1::Past| {
+            (&a.verdict, &a.by, &a.rule, &a.outcome) == (&b.verdict, &b.by, &b.rule, &b.outcome)
+        };
+        for repeats in explanation.past.chunk_by(is_repeat) {
+            let past = &repeats[0];
+            let outcome = past.outcome.as_ref().map(|outcome| match repeats.len() {
+                1 => format!(" [{outcome}]"),
+                times => format!(" [{outcome}; {times} times]"),
+            });
             page.row(
                 &format!("{} ago", age(past.ago_ms)),
                 &format!(
@@ -493,6 +516,20 @@ mod tests {
             page.contains("in words")
         };
         assert_eq!(["failing", "not-needed"].map(is_shown), [true, false]);
+    }
+
+    #[test]
+    fn a_failed_mark_is_quoted_and_its_repeats_are_counted() {
+        let failed = json!({"verdict": "Unreachable", "outcome": "failed, or in doubt"});
+        let text = page(&Explanation {
+            mark_error: Some("denied by x".to_owned()),
+            past: vec![serde_json::from_value(failed).unwrap(); 16],
+            ..Explanation::default()
+        });
+        let text = Vec::from_iter(text.plain().split_whitespace()).join(" ");
+        assert!(text.contains("Mark failed denied by x"), "{text}");
+        assert_eq!(text.matches("in doubt").count(), 1, "{text}");
+        assert!(text.contains("16 times"), "{text}");
     }
 
     #[test]

@@ -45,6 +45,8 @@ struct Overview {
     down_unchecked: BTreeSet<String>,
     /// Those of them that are not `Ready=Unknown`.
     down_unmarked: BTreeSet<String>,
+    /// The latest failure to mark one of those.
+    failed_mark: Option<v1::live::FailedMark>,
     /// The aggregators whose certificate has expired by the API server's clock.
     expired_certificates: Vec<String>,
     /// Set while the leader is overloaded.
@@ -58,6 +60,7 @@ impl Overview {
         fences: Vec<Fence>,
         down: Option<Down>,
     ) -> Self {
+        let failed_mark = down.as_ref().and_then(|down| down.failed_mark.clone());
         let (down, unmarked) = down.map(|down| (down.all, down.unmarked)).unzip();
         if let Some(down) = &down {
             discovery.blame_down_nodes(down);
@@ -72,6 +75,7 @@ impl Overview {
         Self {
             down_unchecked: unchecked.map(|node| node.name.clone()).collect(),
             down_unmarked: unmarked.unwrap_or_default(),
+            failed_mark,
             expired_certificates: Vec::new(),
             overload: None,
             discovery,
@@ -631,6 +635,22 @@ mod tests {
             let text = words(&overview);
             let rows = text.matches("down: silent to its peers").count();
             assert_eq!(rows, silent.len(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_failed_mark_degrades_the_state_until_the_node_is_marked() {
+        let failing = "Degraded: 1 of 1 node down (1 not marked); swimlet cannot mark n0: denied";
+        for (ready, expected) in [("True", failing), ("Unknown", "Working")] {
+            let live = serde_json::json!({
+                "words": ["Unreachable", ready], "nodes": [["n0", 0, 0, 0, 1, false, 0]],
+                "failed_marks": [{"node": "n0", "error": "denied"}],
+            });
+            let live: v1::live::Update = serde_json::from_value(live).unwrap();
+            let discovery = overview(&[("Unreachable", ready)], &[]).discovery;
+            let overview = Overview::new(discovery, Vec::new(), Vec::new(), Some(live.into()));
+            let (text, _) = state(&overview);
+            assert!(text.starts_with(expected), "{text}");
         }
     }
 

@@ -15,6 +15,20 @@ pub struct Update {
     /// The names of those `nodes` whose verdict does not say yet that they are down, although
     /// witnesses get no packet from their host and their kubelet has not refuted that.
     pub silent: Vec<String>,
+    /// The failed nodes that the leader could not mark, the latest first. It is always the whole
+    /// list, up to a limit. Another writer may have marked such a node since.
+    pub failed_marks: Vec<FailedMark>,
+}
+
+/// The latest failed attempt to mark a node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct FailedMark {
+    /// The node's name.
+    pub node: String,
+    /// The error, which quotes the API server.
+    pub error: String,
 }
 
 /// The cluster, or what has changed of it since an earlier answer.

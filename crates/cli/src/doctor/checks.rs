@@ -32,7 +32,7 @@ use super::super::status::GRANT_HINT;
 use super::super::text::{age, as_u64, count};
 use super::facts::{Facts, NodeFacts};
 use super::workloads::AGENTS;
-use super::{Check, Health};
+use super::{Check, Health, node_webhooks};
 use swimlet_api::v1;
 
 /// The oldest minor version of Kubernetes that `.ci/compat` tests.
@@ -75,6 +75,7 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
         checks.extend((is_installed || facts.agents.is_some()).then(|| agent_pods(facts)));
         checks.extend(brief_outages::check(facts));
         checks.extend(admission::checks(facts));
+        checks.extend(node_webhooks::check(&facts.node_webhooks, &facts.namespace));
         checks.push(Check::unknown(
             "the rest",
             "cannot check the mesh, verdicts, circuit breakers or profile without an aggregator",
@@ -108,6 +109,7 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
     // Enforce mode does not depend on these checks, so they do not delay it.
     checks.push(leases::heartbeat_requests(facts, status));
     checks.extend(admission::checks(facts));
+    checks.extend(node_webhooks::check(&facts.node_webhooks, &facts.namespace));
     checks.extend(proof::checks(facts, status));
     checks.extend(super::endpoints::check(facts.endpoints.as_ref(), APPLY));
     checks.extend(spot::check(facts, status));

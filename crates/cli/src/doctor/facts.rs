@@ -94,6 +94,8 @@ pub(super) struct Facts {
     pub(super) brief_outages: Option<BriefOutages>,
     /// What admission does to heartbeat requests; `None` if no agent pod runs.
     pub(super) admission: Option<Result<Admission, Fault>>,
+    /// The webhooks that see swimlet's marks; empty if they cannot be listed.
+    pub(super) node_webhooks: Vec<String>,
     /// The nodes that have the default Lease; `None` if no node depends on it.
     pub(super) default_leases: Option<Result<BTreeSet<String>, Fault>>,
 }
@@ -158,6 +160,7 @@ impl Facts {
             election_errors: super::election::errors(cluster, &discovery).await,
             overload: Overload::of_leader(cluster, &discovery).await,
             pod_network: crate::network::pod_network(cluster, &discovery).await,
+            node_webhooks: super::node_webhooks::gather(cluster).await,
             reverts: discovery.query_all(cluster, "reverts").await,
             cleaners: Cleaners::gather(cluster, &discovery).await,
             endpoints: super::endpoints::gather(cluster, &discovery).await,

@@ -429,6 +429,7 @@ fn a_node_that_is_down_and_not_marked_fails_the_writes_unless_that_is_intended()
             facts.down = Some(Down {
                 all: [node.name.clone()].into(),
                 unmarked: [node.name.clone()].into(),
+                failed_mark: None,
             });
         });
         assert_eq!(found, both[..expected], "{verdict} in {mode}");

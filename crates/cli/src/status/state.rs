@@ -42,6 +42,12 @@ pub(super) fn state(overview: &Overview) -> (String, Tone) {
             format!("Paused: {nodes}; swimlet marks no nodes"),
             Tone::Warning,
         )
+    } else if let Some(failed) = &overview.failed_mark {
+        let text = format!(
+            "Degraded: {nodes}; swimlet cannot mark {}: {}",
+            failed.node, failed.error
+        );
+        (text, Tone::Bad)
     } else if !expired.is_empty() {
         let text = format!(
             "Degraded: {nodes}; peers reject the expired certificate of the aggregator on {}. Check \

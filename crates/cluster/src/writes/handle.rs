@@ -2,11 +2,12 @@
 
 use std::sync::atomic::Ordering;
 
+use swimlet_protocol::NodeName;
 use swimlet_verdict::{Decision, Input, NodeRef, Notice, Policy, WriteOutcome};
 
 use super::pods::PodSelectors;
 use super::writer::schedule::Submission;
-use crate::KubeClientHandle;
+use crate::{Fault, KubeClientHandle};
 
 impl KubeClientHandle {
     /// Like [`Self::submit`], for a decision that counts as made under the Node's current policy.
@@ -83,6 +84,16 @@ impl KubeClientHandle {
     pub fn pods_pending(&self) -> Option<Vec<NodeRef>> {
         let leads = self.leadership().leads();
         leads.then(|| self.pod_marks.lock().pending())
+    }
+
+    /// Returns the failed nodes that this aggregator could not mark, each with its latest fault,
+    /// newest first. Empty unless it leads.
+    #[must_use]
+    pub fn failed_marks(&self) -> Vec<(NodeName, Fault)> {
+        if !self.leadership().leads() {
+            return Vec::new();
+        }
+        self.decisions.failures().list()
     }
 
     /// Returns the selectors of the pods that wait for their Node.

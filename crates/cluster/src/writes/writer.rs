@@ -14,6 +14,7 @@
 
 mod attempt;
 pub(crate) mod deadlines;
+mod failures;
 #[cfg(test)]
 pub(crate) mod fixtures;
 pub mod machine;
@@ -160,6 +161,7 @@ impl Writer {
         if let Err(fault) = &result {
             log_fault(&decision, fault);
         }
+        self.queue.failures().record(&decision.node.name, &result);
         let now = self.queue.clock().now();
         let ended = self
             .queue

@@ -40,11 +40,13 @@ export class Cluster {
   counts = count([]);
   /** Their times are `performance.now()` values. */
   episodes = [];
+  failedMarks = [];
 
   /** Applies a `/v1/live` response. Returns the changed nodes, or null if the layout changed. */
   apply(live) {
     const now = performance.now();
     this.head = live.head;
+    this.failedMarks = live.failed_marks ?? [];
     if (live.episodes) {
       this.episodes = live.episodes.map((it) => ({
         ...it,

@@ -87,9 +87,13 @@ export function state(cluster, error) {
 }
 
 /** Returns the status message while a leader has current data. */
-function leaderState({ head, counts, nodes: all }) {
+function leaderState({ head, counts, nodes: all, failedMarks }) {
   if (head.paused !== null) {
     return message("odd", "Paused", "An operator has paused all writes", `Reason: ${head.paused || "none given"}`, nodes(counts));
+  }
+  const failed = failedMarks.find(({ node }) => all.has(node) && all.get(node).ready !== "Unknown" && all.get(node).verdict !== "Alive");
+  if (failed) {
+    return message("bad", "Degraded", `swimlet cannot mark ${failed.node}`, `${failed.error}.`, nodes(counts), DOCTOR);
   }
   if (head.shared_cause) {
     return message("bad", "Restricted", `${count(head.shared_cause, "node")} lack proof of life at once`, "swimlet assumes a shared cause, and does not mark them for that.", nodes(counts), DOCTOR);

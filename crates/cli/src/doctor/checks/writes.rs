@@ -7,9 +7,13 @@ use super::super::super::status::{AGENTS_LEFT, agents_left, breakers, saved};
 use super::super::super::text::{as_u64, count};
 use super::super::Check;
 use super::super::facts::Facts;
-use super::{leases, name_list};
+use super::{APPLY, leases, name_list};
+use crate::doctor::admission::NODE_POLICY;
+use crate::doctor::election::cure;
+use crate::doctor::node_webhooks;
 use crate::enforcement::all_are_enforced;
 use swimlet_api::v1;
+use swimlet_api::v1::live::FailedMark;
 
 pub(super) fn pause_and_breakers(facts: &Facts, status: &v1::Status) -> Check {
     let name = "writes";
@@ -24,6 +28,10 @@ pub(super) fn pause_and_breakers(facts: &Facts, status: &v1::Status) -> Check {
         .and_then(|lease| lease.paused.as_ref());
     if let Some(reason) = paused.or(status.paused.as_ref()) {
         return Check::warning(name, format!("all writes are paused: {reason}")).next(unpause);
+    }
+    if let Some(failed) = (facts.down.as_ref()).and_then(|down| down.failed_mark.as_ref()) {
+        let reason = format!("swimlet cannot mark {}: {}", failed.node, failed.error);
+        return Check::broken(name, reason).next(cure_for_marks(facts, failed));
     }
     let tripped = breakers(status, |_| true);
     if !tripped.is_empty() {
@@ -59,6 +67,19 @@ pub(super) fn pause_and_breakers(facts: &Facts, status: &v1::Status) -> Check {
         name_list(&unmarked)
     );
     Check::warning(name, reason).next(facts.explain_command(first))
+}
+
+/// swimlet's own policy admits every mark, unless a mutating webhook has changed it.
+fn cure_for_marks(facts: &Facts, failed: &FailedMark) -> String {
+    let names = |part: &str| failed.error.contains(part);
+    if names("webhook") || names(NODE_POLICY) {
+        node_webhooks::exemption(&facts.namespace)
+    } else if names("AdmissionPolicy") {
+        "exempt the ServiceAccount swimlet-aggregator from that policy".to_owned()
+    } else {
+        cure(&failed.error, &facts.namespace, APPLY)
+            .unwrap_or_else(|| facts.explain_command(&failed.node))
+    }
 }
 
 /// Returns the nodes that are down and not marked, unless observe mode or a node mark delay is why.

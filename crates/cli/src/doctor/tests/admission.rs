@@ -172,3 +172,47 @@ async fn a_webhook_that_a_node_failure_need_not_affect_is_only_listed() {
         assert!(check.reason.contains(note), "{check:?}");
     }
 }
+
+#[tokio::test]
+async fn a_webhook_on_the_status_of_nodes_is_named_until_it_exempts_swimlet() {
+    let exempts = "request.userInfo.username != 'system:serviceaccount:a:swimlet-aggregator'";
+    for (resource, condition, is_named) in [
+        ("nodes/status", "true", true),
+        ("*/*", "true", true),
+        ("nodes", "true", false),
+        ("nodes/status", exempts, false),
+    ] {
+        let webhook = json!({
+            "name": "w", "admissionReviewVersions": ["v1"], "sideEffects": "None",
+            "clientConfig": {}, "matchConditions": [{ "name": "a", "expression": condition }],
+            "rules": [{ "apiGroups": [""], "apiVersions": ["v1"], "operations": ["UPDATE"],
+                "resources": [resource] }],
+        });
+        let cluster = cluster(agent(&[]), json!([webhook]), |pod| server::ok(&pod));
+        let webhooks = node_webhooks::gather(&cluster).await;
+        assert_eq!(webhooks == ["c/w"], is_named, "{resource} if {condition}");
+    }
+    finds("node webhooks", Health::Warning, &["c/w"], |facts| {
+        facts.node_webhooks = vec!["c/w".to_owned()];
+    });
+}
+
+#[test]
+fn a_failed_mark_is_quoted_with_its_cure() {
+    for (error, cure) in [
+        ("ValidatingAdmissionPolicy 'swimlet-nodes'", "not-swimlet"),
+        ("failed calling webhook", "not-swimlet"),
+        ("ValidatingAdmissionPolicy 'other'", "from that policy"),
+        ("is forbidden: User", "kubectl apply"),
+        ("no response within 3s", "swimlet explain n1"),
+    ] {
+        let mut facts = healthy();
+        let failed = serde_json::from_value(json!({ "node": "n1", "error": error }));
+        facts.down.as_mut().unwrap().failed_mark = Some(failed.unwrap());
+        let checks = checks::all(&facts);
+        let check = checks.iter().find(|check| check.name == "writes").unwrap();
+        assert_eq!(check.health, Health::Failed);
+        assert_eq!(check.reason, format!("swimlet cannot mark n1: {error}"));
+        assert!(check.next.as_ref().unwrap().contains(cure), "{check:?}");
+    }
+}

@@ -11,6 +11,7 @@ use tokio::sync::Notify;
 
 use super::WriterStats;
 use super::deadlines::Deadlines;
+use super::failures::Failures;
 use super::schedule::{Schedule, Submission};
 use crate::tasks::clock::Clock;
 
@@ -18,6 +19,7 @@ use crate::tasks::clock::Clock;
 #[derive(Debug)]
 pub(crate) struct Queue {
     schedule: Mutex<Schedule>,
+    failures: Mutex<Failures>,
     changed: Notify,
     clock: Clock,
 }
@@ -28,6 +30,7 @@ impl Queue {
         let schedule = Schedule::new(clock.now(), Arc::clone(stats), seed);
         Self {
             schedule: Mutex::new(schedule.with_deadlines(deadlines)),
+            failures: Mutex::default(),
             changed: Notify::new(),
             clock,
         }
@@ -44,6 +47,9 @@ impl Queue {
     /// Returns the decision if the queue is full.
     pub(crate) fn put(&self, submission: Submission) -> Result<(), Box<Decision>> {
         let now = self.clock.now();
+        if submission.decision.verdict.reason().is_none() {
+            self.failures().forget(&submission.decision.node.name);
+        }
         self.schedule().submit(now, submission)?;
         self.changed.notify_one();
         Ok(())
@@ -52,6 +58,10 @@ impl Queue {
     /// Returns once a decision has been queued since the last call. Only one task may wait.
     pub(super) async fn changed(&self) {
         self.changed.notified().await;
+    }
+
+    pub(crate) fn failures(&self) -> MutexGuard<'_, Failures> {
+        lock(&self.failures)
     }
 
     pub(super) fn schedule(&self) -> MutexGuard<'_, Schedule> {
