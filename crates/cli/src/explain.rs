@@ -16,6 +16,7 @@ use swimlet_verdict::Verdict;
 use super::aggregators::Discovery;
 use super::cluster::Cluster;
 use super::connections::NodeConnections;
+use super::down::is_down;
 use super::fencing::{self, NodeFencing};
 use super::network::node::NodeNetwork;
 use super::requests::{self, is_suspect};
@@ -407,9 +408,9 @@ fn evidence(page: &mut Page, report: &v1::NodeReport) {
         );
         page.row("Checks", &text, Tone::Plain);
         let mut text = format!(
-            "{} ({} required) in {} verification rounds; failing for {}",
+            "{}{} in {} verification rounds; failing for {}",
             count(as_u64(found.witnesses), "host"),
-            found.need,
+            required_hosts(found, standing),
             found.rounds,
             age(found.stood_ms)
         );
@@ -432,6 +433,16 @@ fn evidence(page: &mut Page, report: &v1::NodeReport) {
         page.row("Self-report", &text, Tone::Plain);
     }
     reporters_and_verifiers(page, report);
+}
+
+/// Names the number of required hosts only while it is missed. A round counts with fewer if some hosts
+/// have no path to the node, and a node that is down is verified less often.
+fn required_hosts(found: &v1::Found, standing: &v1::Standing) -> String {
+    if found.rounds == 0 && !is_down(&standing.verdict, false) {
+        format!(" ({} required)", found.need)
+    } else {
+        String::new()
+    }
 }
 
 /// Adds the tables of the members that reported the node's failure, and of those that checked it.
@@ -530,6 +541,22 @@ mod tests {
         assert!(text.contains("Mark failed denied by x"), "{text}");
         assert_eq!(text.matches("in doubt").count(), 1, "{text}");
         assert!(text.contains("16 times"), "{text}");
+    }
+
+    #[test]
+    fn hosts_are_required_only_until_they_have_confirmed_the_failure() {
+        for (verdict, rounds, expected) in [
+            ("Alive", 0, "2 hosts (3 required) in 0"),
+            ("Alive", 1, "2 hosts in 1"),
+            ("Unreachable", 0, "2 hosts in 0"),
+        ] {
+            let report = json!({
+                "standing": {"verdict": verdict, "suspected": true},
+                "found": {"witnesses": 2, "need": 3, "rounds": rounds},
+            });
+            let text = page_of(serde_json::from_value(report).unwrap()).plain();
+            assert!(text.contains(expected), "{text}");
+        }
     }
 
     #[test]

@@ -66,6 +66,8 @@ function render(report, name) {
     if (standing.summary) parts.push(element("p", { textContent: standing.summary }));
     parts.push(list("Changes if", report.changed_by));
   }
+  // As `required_hosts` in `explain.rs`.
+  const required = found?.rounds === 0 && !["down", "held"].includes(kindOf(standing?.verdict)) ? ` (${found.need} required)` : "";
   const facts = [
     ["Ready", ready ? `${ready.status}${ready.reason ? `, ${ready.reason}` : ""}` : standing && "never reported"],
     ["Zone", report.zone],
@@ -74,7 +76,7 @@ function render(report, name) {
     ["Heartbeats", found && `${found.heartbeats}${found.heartbeats_silent_ms > 0 ? `; none seen for ${span(found.heartbeats_silent_ms)}` : ""}`],
     ["Heartbeat request", standing?.heartbeat_request && request(standing.heartbeat_request)],
     ["Proof check", report.proof?.state !== "not-needed" && report.proof?.summary],
-    ["Confirmed by", found && `${count(found.witnesses, "host")} (${found.need} required) in ${count(found.rounds, "verification round")}`],
+    ["Confirmed by", found && `${count(found.witnesses, "host")}${required} in ${count(found.rounds, "verification round")}`],
     ["Weak evidence", found?.weakness],
     ["Flags", report.marks.join(", ")],
     ["Addresses", report.member?.addresses.join(", ")],
