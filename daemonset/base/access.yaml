@@ -56,6 +56,10 @@ rules:
   - apiGroups: [""]
     resources: [events]
     verbs: [list]
+  # Find ServiceAccounts that were replaced.
+  - apiGroups: [""]
+    resources: [serviceaccounts]
+    verbs: [list]
   # Find settings that are not in effect yet.
   - apiGroups: [""]
     resources: [configmaps]
@@ -110,6 +114,11 @@ rules:
   - apiGroups: [admissionregistration.k8s.io]
     resources: [validatingadmissionpolicies]
     resourceNames: [swimlet-nodes]
+    verbs: [get]
+  # `doctor` names a missing binding.
+  - apiGroups: [rbac.authorization.k8s.io]
+    resources: [clusterrolebindings, rolebindings]
+    resourceNames: [swimlet-aggregator]
     verbs: [get]
   # `doctor` checks that nodes which need their Lease have one.
   - apiGroups: [coordination.k8s.io]

@@ -99,6 +99,12 @@ impl LeaseInfo {
 }
 
 impl AggregatorPod {
+    /// Returns the error of its own request to the API server, if it could not review our token.
+    pub(super) fn review_error(&self) -> Option<&str> {
+        let error = self.error.as_ref()?;
+        Some(error.split_once("cannot verify the token: ")?.1.trim())
+    }
+
     /// Whether it may work or not, because it was not queried or the query was refused.
     pub(super) const fn is_unknown(&self) -> bool {
         self.status.is_none() && (self.error.is_none() || self.is_refused)

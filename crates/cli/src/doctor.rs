@@ -3,6 +3,7 @@
 //! [`facts`] does all I/O, with a timeout on every request. [`checks`] only evaluates the facts, so
 //! every finding can be tested without a cluster.
 
+mod accounts;
 mod admission;
 mod brief_outages;
 mod checks;

@@ -32,7 +32,7 @@ use super::super::status::GRANT_HINT;
 use super::super::text::{age, as_u64, count};
 use super::facts::{Facts, NodeFacts};
 use super::workloads::AGENTS;
-use super::{Check, Health, node_webhooks};
+use super::{Check, Health, accounts, node_webhooks};
 use swimlet_api::v1;
 
 /// The oldest minor version of Kubernetes that `.ci/compat` tests.
@@ -62,6 +62,7 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
     checks.extend(workloads::checks(facts));
     checks.extend(workloads::startup(facts));
     checks.extend(cpu::checks(facts));
+    checks.extend(accounts::checks(facts, APPLY));
     checks.push(aggregators::check(facts));
     let is_installed = !facts.workloads.lacks_aggregators || !facts.discovery.found_no_pods();
     checks.extend(is_installed.then(|| leader::check(facts)));

@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 
 use swimlet_api::v1::election::Election;
 
-use crate::aggregators::Discovery;
+use crate::aggregators::{AggregatorPod, Discovery};
 use crate::cluster::Cluster;
 
 /// The start of the message of [`swimlet_cluster::Fault::Unauthorized`].
-const UNAUTHORIZED: &str = "the API server rejected the credentials";
+pub(super) const UNAUTHORIZED: &str = "the API server rejected the credentials";
+/// A part of the API server's message when RBAC denies a request.
+pub(super) const DENIED: &str = "is forbidden: User";
 
 /// Returns the aggregators' distinct errors; none while one of them leads.
 pub(super) async fn errors(cluster: &Cluster, discovery: &Discovery) -> BTreeSet<String> {
@@ -19,36 +21,35 @@ pub(super) async fn errors(cluster: &Cluster, discovery: &Discovery) -> BTreeSet
     let errors = elections
         .into_iter()
         .filter_map(|election| election.ok()?.error);
-    // An aggregator whose own token is invalid cannot review ours, and says so when it refuses.
-    let refusals = discovery.aggregators.iter().filter_map(|pod| {
-        let (_, cause) = pod
-            .error
-            .as_ref()?
-            .split_once("cannot verify the token: ")?;
-        cause
-            .starts_with(UNAUTHORIZED)
-            .then(|| cause.trim().to_owned())
-    });
-    errors.chain(refusals).collect()
+    let reviews = discovery
+        .aggregators
+        .iter()
+        .filter_map(AggregatorPod::review_error);
+    let refusals = reviews.filter(|error| error.starts_with(UNAUTHORIZED));
+    errors.chain(refusals.map(str::to_owned)).collect()
 }
 
 /// Returns the step that cures `error`, if it is known. `apply` applies the manifests again.
 pub(super) fn cure(error: &str, namespace: &str, apply: &str) -> Option<String> {
     if error.contains(UNAUTHORIZED) {
-        Some(format!(
-            "kubectl -n {namespace} rollout restart deployment,daemonset -l \
-             app.kubernetes.io/part-of=swimlet   # aggregators and agents need new tokens if the \
-             signing key was replaced"
-        ))
+        Some(renew_tokens(namespace))
     } else if error.contains("webhook") || error.contains("AdmissionPolicy") {
         Some(format!(
             "exempt the Leases of namespace {namespace} from that webhook or policy"
         ))
-    } else if error.contains("is forbidden: User") {
+    } else if error.contains(DENIED) {
         Some(apply.to_owned())
     } else if error.contains("database space exceeded") {
         Some("compact and defragment etcd, and then run: etcdctl alarm disarm".to_owned())
     } else {
         None
     }
+}
+
+pub(super) fn renew_tokens(namespace: &str) -> String {
+    format!(
+        "kubectl -n {namespace} rollout restart deployment,daemonset -l \
+         app.kubernetes.io/part-of=swimlet   # the pods need new tokens if their ServiceAccounts \
+         or the signing key were replaced"
+    )
 }

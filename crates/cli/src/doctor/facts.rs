@@ -18,6 +18,7 @@ use tokio::time::sleep;
 use super::super::aggregators::Discovery;
 use super::super::cluster::{Cluster, LEASE_RECHECK_DELAY};
 use super::super::mark_pods;
+use super::accounts::Accounts;
 use super::admission::Admission;
 use super::brief_outages::BriefOutages;
 use super::cleaners::Cleaners;
@@ -79,6 +80,7 @@ pub(super) struct Facts {
     /// The DaemonSet's desired and ready agent pods.
     pub(super) agents: Option<(i32, i32)>,
     pub(super) workloads: Workloads,
+    pub(super) accounts: Accounts,
     /// The rollouts that wait for nodes which are down; empty if they cannot be read.
     pub(super) blocked_rollouts: Vec<BlockedRollout>,
     /// The Warning Events in swimlet's namespace, newest first. Read only if no aggregator
@@ -158,6 +160,7 @@ impl Facts {
             now: cluster.now(),
             ahead_s: cluster.ahead_s,
             election_errors: super::election::errors(cluster, &discovery).await,
+            accounts: Accounts::gather(cluster).await,
             overload: Overload::of_leader(cluster, &discovery).await,
             pod_network: crate::network::pod_network(cluster, &discovery).await,
             node_webhooks: super::node_webhooks::gather(cluster).await,

@@ -13,6 +13,7 @@ use crate::history::tests::{incident, record};
 use crate::mock_server as server;
 use swimlet_api::v1;
 
+mod accounts;
 mod admission;
 mod brief_outages;
 mod cleaners;

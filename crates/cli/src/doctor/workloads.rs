@@ -27,6 +27,8 @@ pub(super) struct Workloads {
     pub(super) faulty_pods: BTreeMap<String, Vec<FaultyPod>>,
     /// The number of pods with each limit.
     pub(super) cpu_limits: BTreeMap<CpuLimit, u64>,
+    /// When the oldest pod of each ServiceAccount was created.
+    pub(super) oldest_pods: BTreeMap<String, Timestamp>,
     /// The workloads that still have pods of an earlier revision.
     pub(super) rolling_out: BTreeSet<String>,
     /// Whether the aggregators' Deployment is known not to exist.
@@ -114,6 +116,11 @@ impl Workloads {
                 node: node_of(pod).cloned(),
                 fault,
             });
+        }
+        let account = (pod.spec.as_ref()).and_then(|spec| spec.service_account_name.clone());
+        if let Some((account, created)) = account.zip(pod.creation_timestamp()) {
+            let oldest = self.oldest_pods.entry(account).or_insert(created.0);
+            *oldest = created.0.min(*oldest);
         }
         if let Some(limit) = CpuLimit::of(pod, component) {
             *self.cpu_limits.entry(limit).or_default() += 1;

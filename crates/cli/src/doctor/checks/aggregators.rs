@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::super::facts::Facts;
 use super::{APPLY, Check, Health, workloads};
 use crate::aggregators::AggregatorPod;
+use crate::doctor::election::cure;
 use crate::text::{as_u64, count};
 
 /// The replicas in the manifests, so that one can fail while another is being updated.
@@ -23,19 +24,11 @@ pub(super) fn check(facts: &Facts) -> Check {
     if facts.discovery.found_no_pods() {
         return no_aggregators(facts);
     }
-    let unresponsive: Vec<String> = replicas
-        .iter()
-        .filter(|aggregator| aggregator.status.is_none())
-        .map(|aggregator| {
-            let why = aggregator.error.as_deref().unwrap_or("not queried");
-            let (pod, state) = (&aggregator.pod, &aggregator.state);
-            match aggregator.node.as_str() {
-                "" => format!("{pod} ({state}): {why}"),
-                node => format!("{pod} on {node} ({state}): {why}"),
-            }
-        })
-        .collect();
-    let responding = replicas.len() - unresponsive.len();
+    let unresponsive = describe_unresponsive(replicas);
+    let responding = replicas.iter().filter(|pod| pod.status.is_some()).count();
+    let mut errors = replicas.iter().filter_map(AggregatorPod::review_error);
+    let next = errors.find_map(|error| cure(error, &facts.namespace, APPLY));
+    let next = next.unwrap_or(pods);
     if facts.discovery.is_unknown() {
         return unqueried_aggregators(facts, &unresponsive);
     }
@@ -51,7 +44,7 @@ pub(super) fn check(facts: &Facts) -> Check {
         if !facts.warnings.is_empty() {
             reason = format!("{reason}. Warnings: {}", facts.warnings.join("; "));
         }
-        return Check::broken(name, reason).next(pods);
+        return Check::broken(name, reason).next(next);
     }
     if !unresponsive.is_empty() {
         let reason = format!(
@@ -59,7 +52,7 @@ pub(super) fn check(facts: &Facts) -> Check {
             replicas.len(),
             unresponsive.join(". ")
         );
-        return Check::warning(name, reason).next(pods);
+        return Check::warning(name, reason).next(next);
     }
     if responding < AGGREGATORS {
         let reason = format!(
@@ -75,6 +68,26 @@ pub(super) fn check(facts: &Facts) -> Check {
         return Check::warning(name, reason).next(scale);
     }
     check_spread(facts, responding)
+}
+
+/// Names the pods that returned no status, with each distinct reason once.
+fn describe_unresponsive(replicas: &[AggregatorPod]) -> Vec<String> {
+    let mut by_reason = BTreeMap::<_, Vec<_>>::new();
+    for aggregator in replicas.iter().filter(|pod| pod.status.is_none()) {
+        let why = aggregator.error.as_deref().unwrap_or("not queried");
+        let (pod, state) = (&aggregator.pod, &aggregator.state);
+        by_reason
+            .entry(why)
+            .or_default()
+            .push(match aggregator.node.as_str() {
+                "" => format!("{pod} ({state})"),
+                node => format!("{pod} on {node} ({state})"),
+            });
+    }
+    let reasons = by_reason.into_iter();
+    reasons
+        .map(|(why, pods)| format!("{}: {why}", pods.join(", ")))
+        .collect()
 }
 
 /// Only a pod that is known to have failed is a finding.

@@ -1,0 +1,128 @@
+//! Finds what a sync or a cleanup has done to the ServiceAccounts and their bindings.
+
+use std::collections::BTreeMap;
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::ServiceAccount;
+use kube::ResourceExt;
+
+use super::election::{DENIED, UNAUTHORIZED, renew_tokens};
+use super::facts::Facts;
+use super::workloads::AGGREGATORS;
+use super::{Check, Health};
+use crate::aggregators::AggregatorPod;
+use crate::cluster::{API_TIMEOUT, Cluster};
+use crate::pages;
+
+const NAME: &str = "service accounts";
+/// A token lasts an hour, and the kubelet replaces it after 48 minutes.
+const TOKENS_RENEWED_WITHIN: SignedDuration = SignedDuration::from_hours(1);
+
+#[derive(Debug, Default)]
+pub(super) struct Accounts {
+    /// When each ServiceAccount was created; `None` if they cannot be listed.
+    pub(super) created: Option<BTreeMap<String, Timestamp>>,
+    /// The aggregators' bindings that are known to be missing.
+    pub(super) missing_bindings: Vec<String>,
+}
+
+impl Accounts {
+    pub(super) async fn gather(cluster: &Cluster) -> Self {
+        let mut created = BTreeMap::new();
+        let add = |account: ServiceAccount| {
+            let at = account.creation_timestamp();
+            created.extend(at.map(|at| (account.name_any(), at.0)));
+        };
+        let path = format!("/api/v1/namespaces/{}/serviceaccounts", cluster.namespace);
+        let listed = pages::each(cluster, &path, None, add).await;
+        let mut missing_bindings = Vec::new();
+        for namespace in [None, Some(&*cluster.namespace), Some("kube-node-lease")] {
+            let (path, name) = match namespace {
+                None => (
+                    "clusterrolebindings".to_owned(),
+                    format!("ClusterRoleBinding {AGGREGATORS}"),
+                ),
+                Some(namespace) => (
+                    format!("namespaces/{namespace}/rolebindings"),
+                    format!("RoleBinding {namespace}/{AGGREGATORS}"),
+                ),
+            };
+            let path = format!("/apis/rbac.authorization.k8s.io/v1/{path}/{AGGREGATORS}");
+            let response = cluster.send(&path, None, API_TIMEOUT).await;
+            if response.is_ok_and(|response| response.code == 404) {
+                missing_bindings.push(name);
+            }
+        }
+        Self {
+            created: listed.ok().map(|()| created),
+            missing_bindings,
+        }
+    }
+}
+
+/// Returns only findings. `apply` applies the manifests again.
+pub(super) fn checks(facts: &Facts, apply: &str) -> impl Iterator<Item = Check> + use<> {
+    let is_installed = !facts.workloads.lacks_aggregators;
+    let checks = is_installed.then(|| [accounts(facts, apply), bindings(facts, apply)]);
+    checks.into_iter().flatten().flatten()
+}
+
+/// A token is bound to its account's UID, so it does not work for a new account of the same name.
+fn accounts(facts: &Facts, apply: &str) -> Option<Check> {
+    let created = facts.accounts.created.as_ref()?;
+    let is_rejected = aggregators_report(facts, UNAUTHORIZED);
+    let (mut missing, mut replaced) = (Vec::new(), Vec::new());
+    for (account, oldest_pod) in &facts.workloads.oldest_pods {
+        let Some(created) = created.get(account) else {
+            missing.push(account.as_str());
+            continue;
+        };
+        let is_recent = facts.now.duration_since(*created) < TOKENS_RENEWED_WITHIN;
+        if created > oldest_pod && is_recent {
+            replaced.push(account.as_str());
+        }
+    }
+    if !missing.is_empty() {
+        let reason = format!(
+            "deleted: {}. Create them again, and then restart their pods",
+            missing.join(", ")
+        );
+        return Some(Check::broken(NAME, reason).next(apply));
+    }
+    (!replaced.is_empty()).then(|| {
+        let reason = format!(
+            "re-created, and so younger than their pods: {}. The API server rejects those pods' \
+             tokens for up to 48 minutes. Let no sync replace the ServiceAccounts",
+            replaced.join(", ")
+        );
+        let health = if is_rejected {
+            Health::Failed
+        } else {
+            Health::Warning
+        };
+        Check::new(NAME, health, reason).next(renew_tokens(&facts.namespace))
+    })
+}
+
+/// Other bindings may grant the same permissions, so a missing one counts only with a denial.
+fn bindings(facts: &Facts, apply: &str) -> Option<Check> {
+    let missing = &facts.accounts.missing_bindings;
+    let status = facts.discovery.best();
+    let lacked = status.and_then(|status| status.edge.missing_rights.as_ref());
+    let is_denied = lacked.is_some_and(|all| !all.is_empty()) || aggregators_report(facts, DENIED);
+    (is_denied && !missing.is_empty()).then(|| {
+        let reason = format!(
+            "the aggregators lack permissions, because these are missing: {}",
+            missing.join(", ")
+        );
+        Check::broken("bindings", reason).next(apply)
+    })
+}
+
+/// Whether an aggregator's own request to the API server failed with an error that contains `part`.
+fn aggregators_report(facts: &Facts, part: &str) -> bool {
+    let pods = facts.discovery.aggregators.iter();
+    let reviews = pods.filter_map(AggregatorPod::review_error);
+    let mut errors = reviews.chain(facts.election_errors.iter().map(String::as_str));
+    errors.any(|error| error.contains(part))
+}
