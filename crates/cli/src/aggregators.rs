@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::authentication::v1::{TokenRequest, TokenRequestSpec};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Pod, ServiceAccount};
@@ -35,6 +35,8 @@ const SELECTOR: &str = "app.kubernetes.io/name=swimlet,app.kubernetes.io/compone
 const ADMIN_PORT: i32 = 10_273;
 /// Three pods are deployed, and a roll-out or an eviction can leave more behind.
 const QUERIED_MAX: usize = 8;
+/// The time for a new pod to be scheduled, to pull its image and to obtain its certificate.
+const STARTS_WITHIN: SignedDuration = SignedDuration::from_mins(1);
 const UNLISTED: &str = "the aggregator pods cannot be listed";
 
 /// The aggregators' Lease, their pods and each pod's status response.
@@ -83,9 +85,12 @@ pub(super) struct AggregatorPod {
     /// Why it has no status: the cause that Kubernetes gives, or else the error of the query.
     #[serde(rename = "silence")]
     pub(super) error: Option<String>,
-    /// Whether that error is a refusal of the query, which says nothing about the aggregator's health.
+    /// The kind of that error, if it is the query's.
     #[serde(skip)]
-    pub(super) is_refused: bool,
+    pub(super) error_kind: ErrorKind,
+    /// Whether the pod was created so recently that it may still be starting.
+    #[serde(skip)]
+    pub(super) is_new: bool,
     #[serde(skip)]
     pub(super) port: i32,
 }
@@ -105,9 +110,9 @@ impl AggregatorPod {
         Some(error.split_once("cannot verify the token: ")?.1.trim())
     }
 
-    /// Whether it may work or not, because it was not queried or the query was refused.
-    pub(super) const fn is_unknown(&self) -> bool {
-        self.status.is_none() && (self.error.is_none() || self.is_refused)
+    /// Whether it may work or not, because it was not queried, refused the query or is out of reach.
+    pub(super) fn is_unknown(&self) -> bool {
+        self.status.is_none() && (self.error.is_none() || self.error_kind != ErrorKind::Failed)
     }
 }
 
@@ -145,7 +150,7 @@ impl Discovery {
                 discovery.aggregators = pods
                     .items
                     .iter()
-                    .map(describe_pod)
+                    .map(|pod| describe_pod(pod, cluster.now()))
                     .take(QUERIED_MAX)
                     .collect()
             }
@@ -157,6 +162,7 @@ impl Discovery {
         }
         if discovery.token.is_some() {
             discovery.query_statuses(cluster).await;
+            discovery.judge_unreachable();
         }
         if discovery.is_forbidden || is_lease_forbidden {
             discovery.missing_rights = cluster.missing(required_access(cluster)).await;
@@ -178,10 +184,20 @@ impl Discovery {
                 Err(error) => {
                     self.is_forbidden |= error.kind == ErrorKind::Forbidden;
                     if pod.error.is_none() {
-                        pod.is_refused = error.kind != ErrorKind::Failed;
+                        pod.error_kind = error.kind;
                         pod.error = Some(error.why);
                     }
                 }
+            }
+        }
+    }
+
+    /// Counts an unreachable aggregator as failed, unless its pod and the Lease suggest a firewall.
+    fn judge_unreachable(&mut self) {
+        let may_lead = (self.lease.as_ref()).map_or(self.is_lease_unknown, LeaseInfo::is_held);
+        for pod in &mut self.aggregators {
+            if pod.error_kind == ErrorKind::Unreachable && !(pod.ready && may_lead) {
+                pod.error_kind = ErrorKind::Failed;
             }
         }
     }
@@ -191,7 +207,7 @@ impl Discovery {
         for pod in &mut self.aggregators {
             if pod.status.is_none() && down.contains(&pod.node) {
                 pod.error = Some("its node is down".to_owned());
-                pod.is_refused = false;
+                pod.error_kind = ErrorKind::Failed;
             }
         }
     }
@@ -233,9 +249,11 @@ impl Discovery {
         self.best().is_none() && (is_unlisted || pods.any(AggregatorPod::is_unknown))
     }
 
-    /// Whether the state is [unknown](Self::is_unknown), and the Lease does not rule out a leader.
+    /// Whether the state of all aggregators or of the Lease's holder is unknown, and the Lease does
+    /// not rule out a leader.
     pub(super) fn may_have_leader(&self) -> bool {
-        self.is_unknown() && self.lease.as_ref().is_none_or(LeaseInfo::is_held)
+        let is_unknown = self.is_unknown() || self.leader().is_some_and(AggregatorPod::is_unknown);
+        is_unknown && self.lease.as_ref().is_none_or(LeaseInfo::is_held)
     }
 
     /// Says why [`Self::best`] has no status.
@@ -319,10 +337,13 @@ struct QueryError {
     kind: ErrorKind,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum ErrorKind {
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum ErrorKind {
     /// The aggregator did not respond, or not as a working one does.
+    #[default]
     Failed,
+    /// The API server's proxy does not reach its `/v1`.
+    Unreachable,
     /// The user lacks the permission to use the pod proxy.
     Forbidden,
     /// The aggregator does not accept the token, or a rate limit applies.
@@ -407,9 +428,13 @@ async fn query_raw(
     );
     let token = token.map(|token| (v1::TOKEN_HEADER, token));
     let response = cluster.send(&url, token, limit).await;
+    let unreachable = |why: String| QueryError {
+        why,
+        kind: ErrorKind::Unreachable,
+    };
     let blocked = |why: String| {
         let port = pod.port;
-        failed(if pod.ready {
+        unreachable(if pod.ready {
             format!("{why}; if it is running, allow TCP {port} from the API server to its node")
         } else {
             format!("{why}; its pod is not Ready")
@@ -442,6 +467,11 @@ async fn query_raw(
             kind: ErrorKind::Forbidden,
         });
     }
+    if response.code == 404 && response.body.is_empty() {
+        // Up to 0.3.0, a connection that an aggregator accepts during startup never serves `/v1`.
+        let why = "it had no /v1 yet when the API server connected; run no command for 90 s";
+        return Err(unreachable(why.to_owned()));
+    }
     if matches!(response.code, 200 | 403 | 404) {
         return Err(failed(format!(
             "it is not an aggregator of this or the previous version: {message}"
@@ -462,7 +492,7 @@ fn describe_lease(lease: &Lease, now: Timestamp) -> LeaseInfo {
     }
 }
 
-fn describe_pod(pod: &Pod) -> AggregatorPod {
+fn describe_pod(pod: &Pod, now: Timestamp) -> AggregatorPod {
     let spec = pod.spec.clone().unwrap_or_default();
     let status = pod.status.clone().unwrap_or_default();
     let conditions = status.conditions.unwrap_or_default();
@@ -486,6 +516,8 @@ fn describe_pod(pod: &Pod) -> AggregatorPod {
             .any(|condition| condition.type_ == "Ready" && condition.status == "True"),
         state: waiting.or(status.phase).unwrap_or_default(),
         error: PodFault::of(pod).map(|fault| format!("its pod does not run: {fault}")),
+        is_new: (pod.metadata.creation_timestamp.as_ref())
+            .is_some_and(|created| now.duration_since(created.0) < STARTS_WITHIN),
         port: admin.into_iter().next().unwrap_or(ADMIN_PORT),
         ..AggregatorPod::default()
     }
@@ -494,6 +526,7 @@ fn describe_pod(pod: &Pod) -> AggregatorPod {
 #[cfg(test)]
 pub(crate) mod tests {
     use axum::http::Response;
+    use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
     use serde_json::{Value, json};
 
     use super::*;
@@ -506,11 +539,18 @@ pub(crate) mod tests {
         part: &'static str,
         answer: impl Fn() -> Response<Vec<u8>> + Send + Sync + 'static,
     ) -> Cluster {
+        cluster_with(status, move |path| path.contains(part).then(&answer))
+    }
+
+    fn cluster_with(
+        status: Value,
+        answer: impl Fn(&str) -> Option<Response<Vec<u8>>> + Send + Sync + 'static,
+    ) -> Cluster {
         let pod = json!({
             "metadata": {"name": "a"}, "spec": {"nodeName": "n1", "containers": []}, "status": status,
         });
         let mut cluster = server::cluster(move |request, _| match request.uri.path() {
-            path if path.contains(part) => answer(),
+            path if let Some(response) = answer(path) => response,
             path if path.ends_with("/pods") => server::ok(&json!({"metadata": {}, "items": [pod]})),
             path if path.ends_with("/token") => server::ok(&json!({
                 "metadata": {}, "spec": {"audiences": []},
@@ -530,6 +570,20 @@ pub(crate) mod tests {
     pub(crate) async fn without_token() -> Discovery {
         let cluster = cluster(running(), "/token", || server::refusal(403, "denied"));
         Discovery::run(&cluster).await
+    }
+
+    /// The discovery of a Ready pod that holds the Lease, and that the API server cannot reach.
+    pub(crate) async fn behind_a_firewall(renewed_s_ago: i64) -> Discovery {
+        let renewed = Timestamp::now() - SignedDuration::from_secs(renewed_s_ago);
+        let lease = json!({"metadata": {}, "spec": {
+            "holderIdentity": "n1_0", "leaseDurationSeconds": 30, "renewTime": MicroTime(renewed),
+        }});
+        let answer = move |path: &str| match path {
+            _ if path.contains("/leases/") => Some(server::ok(&lease)),
+            _ if path.contains("/proxy/") => Some(server::refusal(503, "i/o timeout")),
+            _ => None,
+        };
+        Discovery::run(&cluster_with(running(), answer)).await
     }
 
     #[tokio::test]

@@ -536,6 +536,29 @@ mod tests {
         }
     }
 
+    /// Behind a firewall, only the Lease shows whether swimlet works.
+    #[tokio::test]
+    async fn an_unreachable_leader_is_unknown_while_it_renews_the_lease() {
+        for (renewed_s_ago, has_standby, expected) in [
+            (1, false, "State Unknown"),
+            (1, true, "State Unknown"),
+            (60, false, "State Unavailable"),
+            (60, true, "State Unavailable"),
+        ] {
+            let mut discovery = aggregators::tests::behind_a_firewall(renewed_s_ago).await;
+            discovery
+                .aggregators
+                .extend(has_standby.then(|| AggregatorPod {
+                    status: Some(v1::Status::default()),
+                    ..AggregatorPod::default()
+                }));
+            let text = words(&Overview::new(discovery, Vec::new(), Vec::new(), None));
+            assert!(text.contains(expected), "{text}");
+            assert!(text.contains("allow TCP 10273"), "{text}");
+            assert_eq!(text.contains("left to Kubernetes"), renewed_s_ago > 1);
+        }
+    }
+
     #[test]
     fn a_shared_cause_restricts_and_departed_agents_only_warn() {
         let words = |shared_cause: Option<u64>| {

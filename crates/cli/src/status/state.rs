@@ -16,11 +16,10 @@ pub(super) fn state(overview: &Overview) -> (String, Tone) {
         return (text.to_owned(), Tone::Bad);
     }
     let in_tree = remaining_detection(best);
+    if overview.discovery.may_have_leader() {
+        return ("Unknown: swimlet may be working".to_owned(), Tone::Warning);
+    }
     let Some(status) = best else {
-        if overview.discovery.may_have_leader() {
-            let text = "Unknown: swimlet may be working".to_owned();
-            return (text, Tone::Warning);
-        }
         return (format!("Unavailable. {in_tree}"), Tone::Bad);
     };
     let (nodes, tone) = count_down(overview, status);

@@ -28,6 +28,10 @@ pub(super) fn check(facts: &Facts) -> Check {
     let responding = replicas.iter().filter(|pod| pod.status.is_some()).count();
     let mut errors = replicas.iter().filter_map(AggregatorPod::review_error);
     let next = errors.find_map(|error| cure(error, &facts.namespace, APPLY));
+    let is_starting = replicas
+        .iter()
+        .any(|pod| pod.is_new && pod.status.is_none());
+    let next = next.or_else(|| is_starting.then(|| wait_for_start(&facts.namespace)));
     let next = next.unwrap_or(pods);
     if facts.discovery.is_unknown() {
         return unqueried_aggregators(facts, &unresponsive);
@@ -68,6 +72,13 @@ pub(super) fn check(facts: &Facts) -> Check {
         return Check::warning(name, reason).next(scale);
     }
     check_spread(facts, responding)
+}
+
+fn wait_for_start(namespace: &str) -> String {
+    format!(
+        "kubectl -n {namespace} rollout status deployment swimlet-aggregator   # they are \
+         starting; then run doctor again"
+    )
 }
 
 /// Names the pods that returned no status, with each distinct reason once.
