@@ -2,9 +2,12 @@
 
 use std::os::unix::fs::symlink;
 
+use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Namespace, Node};
+use kube::api::{Patch, PatchParams};
 use swimlet_fixtures::control_plane::{base, control_plane_with};
 use swimlet_rig::{Component, ControlPlane, Options, output_of, repository};
+use tokio::task::JoinSet;
 
 use super::*;
 
@@ -51,6 +54,41 @@ async fn remove_a_stale_drain(cluster: &ControlPlane, admin: &Path) {
     shell(cluster, check.unwrap()["next"].as_str().unwrap()).await;
     let left = nodes.get("a").await.unwrap().status.unwrap().conditions;
     assert_eq!(json!(left), json!(conditions[1..]));
+}
+
+/// A slow Lease may still have its old duration, and may be renewed while the check runs.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_guides_first_step_lists_the_nodes_with_slow_leases() {
+    let cluster = &control_plane().await;
+    let client = cluster.client(&User::Admin).await.unwrap();
+    let leases = Api::<Lease>::namespaced(client, "kube-node-lease");
+    let renew = async move |name: &str, second: u32| {
+        let lease = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "spec": {
+            "leaseDurationSeconds": 40,
+            "renewTime": format!("2026-01-01T00:{:02}:{:02}.000000Z", second / 60, second % 60),
+        }});
+        let (params, lease) = (PatchParams::apply("kubelet"), Patch::Apply(lease));
+        leases.patch(name, &params, &lease).await.unwrap();
+    };
+    for name in ["default", "off", "slow"] {
+        renew(name, 0).await;
+    }
+    let mut kubelets = JoinSet::new();
+    kubelets.spawn(async move {
+        for second in 1..3_600 {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            renew("default", second).await;
+            if second % 50 == 6 {
+                renew("slow", second).await;
+            }
+        }
+    });
+    let (check, _) = GUIDE[GUIDE.find("leases() {").unwrap()..]
+        .split_once("```")
+        .unwrap();
+    let output = shell(cluster, &format!("PATH=$PATH:/usr/bin:/bin\n{check}")).await;
+    let names = output.lines().filter_map(|line| line.split(' ').next());
+    assert_eq!(Vec::from_iter(names), ["off", "slow"], "{output}");
 }
 
 /// No kubelet runs, so the agent's pod stays Terminating, as on a node that is down.
