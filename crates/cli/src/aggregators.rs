@@ -2,7 +2,8 @@
 //!
 //! The proxy strips `Authorization`, so a token with swimlet's audience is sent in a separate
 //! header (docs/adr/0019). All aggregators are queried concurrently. The leader's response is
-//! preferred, and a standby's serves while there is no leader.
+//! preferred, and a standby's serves while there is no leader. If the proxy reaches no leader, a
+//! port-forward is tried.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,7 +21,7 @@ use swimlet_cluster::pods::PodSelectors;
 use swimlet_cluster::{Fault, pause_annotation};
 use swimlet_process::settings::NodeMarkDelay;
 
-use super::cluster::Cluster;
+use super::cluster::{Cluster, Response};
 use super::doctor::pod_fault::PodFault;
 use swimlet_api::v1;
 
@@ -88,6 +89,9 @@ pub(super) struct AggregatorPod {
     /// The kind of that error, if it is the query's.
     #[serde(skip)]
     pub(super) error_kind: ErrorKind,
+    /// Whether it is queried through a port-forward, because the proxy does not reach it.
+    #[serde(skip)]
+    pub(super) is_forwarded: bool,
     /// Whether the pod was created so recently that it may still be starting.
     #[serde(skip)]
     pub(super) is_new: bool,
@@ -162,6 +166,9 @@ impl Discovery {
         }
         if discovery.token.is_some() {
             discovery.query_statuses(cluster).await;
+            if !discovery.best().is_some_and(|status| status.leads) {
+                discovery.forward_to_unreachable(cluster).await;
+            }
             discovery.judge_unreachable();
         }
         if discovery.is_forbidden || is_lease_forbidden {
@@ -190,6 +197,25 @@ impl Discovery {
                 }
             }
         }
+    }
+
+    /// Queries the running pods that the proxy did not reach through a port-forward.
+    async fn forward_to_unreachable(&mut self, cluster: &Cluster) {
+        let token = self.token.as_deref();
+        let pods = self.aggregators.iter_mut();
+        let unreachable = pods.filter(|pod| pod.error_kind == ErrorKind::Unreachable);
+        let queries = unreachable.map(|pod| async move {
+            pod.is_forwarded = true;
+            match query::<v1::Status>(cluster, pod, token, "status").await {
+                Ok(status) => (pod.status, pod.error) = (Some(status), None),
+                Err(error) if error.kind == ErrorKind::Unreachable => {
+                    pod.is_forwarded = false;
+                    pod.error = (pod.error.take()).map(|why| format!("{why} ({})", error.why));
+                }
+                Err(error) => (pod.error, pod.error_kind) = (Some(error.why), error.kind),
+            }
+        });
+        join_all(queries).await;
     }
 
     /// Counts an unreachable aggregator as failed, unless its pod and the Lease suggest a firewall.
@@ -427,7 +453,6 @@ async fn query_raw(
         cluster.namespace, pod.pod, pod.port
     );
     let token = token.map(|token| (v1::TOKEN_HEADER, token));
-    let response = cluster.send(&url, token, limit).await;
     let unreachable = |why: String| QueryError {
         why,
         kind: ErrorKind::Unreachable,
@@ -440,44 +465,68 @@ async fn query_raw(
             format!("{why}; its pod is not Ready")
         })
     };
-    let response = response.map_err(|fault| match fault {
-        Fault::Timeout(_) => blocked(fault.to_string()),
-        _ => failed(fault.to_string()),
-    })?;
+    let response = if pod.is_forwarded {
+        let (port, path) = ((pod.pod.as_str(), pod.port), format!("/v1/{path}"));
+        let response = cluster.send_to_pod(port, &path, token, limit).await;
+        response.map_err(|fault| unreachable(describe_failed_forward(&fault)))?
+    } else {
+        let response = cluster.send(&url, token, limit).await;
+        response.map_err(|fault| match fault {
+            Fault::Timeout(_) => blocked(fault.to_string()),
+            _ => failed(fault.to_string()),
+        })?
+    };
     let from_aggregator = response.headers.contains_key(v1::VERSION_HEADER);
     if response.code == 200 && from_aggregator {
         return Ok(response.body);
     }
+    Err(explain_response(&response, path, from_aggregator, blocked))
+}
+
+fn describe_failed_forward(fault: &Fault) -> String {
+    match fault {
+        Fault::Forbidden { .. } => "your account may not use a port-forward instead".to_owned(),
+        _ => format!("a port-forward failed too: {fault}"),
+    }
+}
+
+/// Says why a response is not the requested one. `blocked` describes a failure of the proxy.
+fn explain_response(
+    response: &Response,
+    path: &str,
+    from_aggregator: bool,
+    blocked: impl FnOnce(String) -> QueryError,
+) -> QueryError {
     let message = response.status().unwrap_or_else(|| response.text());
-    if from_aggregator && response.code == 404 {
-        return Err(failed(format!("it is too old for /v1/{path}; upgrade it")));
-    }
-    if response.code == 429 || (from_aggregator && matches!(response.code, 401 | 403)) {
-        return Err(QueryError {
-            why: format!("the query was refused: {message}"),
-            kind: ErrorKind::Refused,
-        });
-    }
-    if from_aggregator {
-        return Err(failed(format!("it rejected the request: {message}")));
-    }
-    if response.code == 403 && response.status().is_some() {
-        return Err(QueryError {
-            why: format!("the API server forbids proxying to it: {message}"),
-            kind: ErrorKind::Forbidden,
-        });
-    }
-    if response.code == 404 && response.body.is_empty() {
+    let (kind, why) = match (from_aggregator, response.code) {
+        (true, 404) => (
+            ErrorKind::Failed,
+            format!("it is too old for /v1/{path}; upgrade it"),
+        ),
+        (_, 429) | (true, 401 | 403) => (
+            ErrorKind::Refused,
+            format!("the query was refused: {message}"),
+        ),
+        (true, _) => (
+            ErrorKind::Failed,
+            format!("it rejected the request: {message}"),
+        ),
+        (false, 403) if response.status().is_some() => (
+            ErrorKind::Forbidden,
+            format!("the API server forbids proxying to it: {message}"),
+        ),
         // Up to 0.3.0, a connection that an aggregator accepts during startup never serves `/v1`.
-        let why = "it had no /v1 yet when the API server connected; run no command for 90 s";
-        return Err(unreachable(why.to_owned()));
-    }
-    if matches!(response.code, 200 | 403 | 404) {
-        return Err(failed(format!(
-            "it is not an aggregator of this or the previous version: {message}"
-        )));
-    }
-    Err(blocked(format!("unreachable: {message}")))
+        (false, 404) if response.body.is_empty() => (
+            ErrorKind::Unreachable,
+            "it had no /v1 yet when the API server connected; run no command for 90 s".to_owned(),
+        ),
+        (false, 200 | 403 | 404) => (
+            ErrorKind::Failed,
+            format!("it is not an aggregator of this or the previous version: {message}"),
+        ),
+        (false, _) => return blocked(format!("unreachable: {message}")),
+    };
+    QueryError { why, kind }
 }
 
 fn describe_lease(lease: &Lease, now: Timestamp) -> LeaseInfo {
@@ -581,6 +630,7 @@ pub(crate) mod tests {
         let answer = move |path: &str| match path {
             _ if path.contains("/leases/") => Some(server::ok(&lease)),
             _ if path.contains("/proxy/") => Some(server::refusal(503, "i/o timeout")),
+            _ if path.ends_with("/portforward") => Some(server::refusal(403, "denied")),
             _ => None,
         };
         Discovery::run(&cluster_with(running(), answer)).await
@@ -637,7 +687,7 @@ pub(crate) mod tests {
             let mut discovery = Discovery::run(&cluster).await;
             discovery.blame_down_nodes(&[down.to_owned()].into());
             let why = discovery.aggregators[0].error.as_ref().unwrap();
-            assert!(why.ends_with(expected) && !discovery.is_unknown(), "{why}");
+            assert!(why.contains(expected) && !discovery.is_unknown(), "{why}");
         }
     }
 

@@ -1,5 +1,6 @@
 //! The connection to the API server, with the user's kubeconfig and permissions.
 
+mod port_forward;
 mod tls;
 
 use std::time::Duration;
@@ -200,23 +201,10 @@ impl Cluster {
         extra_header: Option<(&'static str, &str)>,
         limit: Duration,
     ) -> Result<Response, Fault> {
-        let request = Request::get(path).header(header::ACCEPT, "application/json");
-        let request = match extra_header {
-            Some((name, value)) => request.header(name, value),
-            None => request,
-        };
-        let request = request.body(Body::empty());
-        let request = request.map_err(|error| Fault::Transport(error.to_string()))?;
+        let request = get(path, extra_header)?;
         let exchange = async {
             let response = self.client.send(request).await?;
-            let (parts, body) = response.into_parts();
-            let body = axum::body::to_bytes(axum::body::Body::new(body), BODY_BYTES_MAX).await;
-            let body = body.map_err(|error| Fault::Transport(error.to_string()))?;
-            Ok::<_, Fault>(Response {
-                code: parts.status.as_u16(),
-                headers: parts.headers,
-                body: body.to_vec(),
-            })
+            Response::read(response.map(axum::body::Body::new)).await
         };
         timeout(limit, exchange)
             .await
@@ -243,7 +231,30 @@ impl Cluster {
     }
 }
 
+fn get(path: &str, extra_header: Option<(&'static str, &str)>) -> Result<Request<Body>, Fault> {
+    let request = Request::get(path).header(header::ACCEPT, "application/json");
+    let request = match extra_header {
+        Some((name, value)) => request.header(name, value),
+        None => request,
+    };
+    request.body(Body::empty()).map_err(transport_fault)
+}
+
+fn transport_fault(error: impl ToString) -> Fault {
+    Fault::Transport(error.to_string())
+}
+
 impl Response {
+    async fn read(response: axum::response::Response) -> Result<Self, Fault> {
+        let (parts, body) = response.into_parts();
+        let body = axum::body::to_bytes(body, BODY_BYTES_MAX).await;
+        Ok(Self {
+            code: parts.status.as_u16(),
+            headers: parts.headers,
+            body: body.map_err(transport_fault)?.to_vec(),
+        })
+    }
+
     pub(super) fn json<T: DeserializeOwned>(&self) -> Result<T, serde_json::Error> {
         serde_json::from_slice(&self.body)
     }

@@ -468,7 +468,7 @@ fn aggregators(page: &mut Page, aggregators: &[AggregatorPod]) {
     page.heading("Aggregators");
     let mut rows = vec![["NODE", "VERSION", "RESPONDS"].map(str::to_owned)];
     rows.extend(aggregators.iter().map(|pod| {
-        let (version, responds) = match (&pod.status, &pod.error) {
+        let (version, mut responds) = match (&pod.status, &pod.error) {
             (Some(status), _) if status.leads => {
                 (status.version.clone(), "yes (leader)".to_owned())
             }
@@ -480,6 +480,9 @@ fn aggregators(page: &mut Page, aggregators: &[AggregatorPod]) {
                 format!("not queried; its pod is {}", pod.state),
             ),
         };
+        if pod.is_forwarded && pod.status.is_some() {
+            responds.push_str(", through a port-forward");
+        }
         [pod.node.clone(), version, responds]
     }));
     page.table(&rows);
@@ -555,6 +558,7 @@ mod tests {
             let text = words(&Overview::new(discovery, Vec::new(), Vec::new(), None));
             assert!(text.contains(expected), "{text}");
             assert!(text.contains("allow TCP 10273"), "{text}");
+            assert!(text.contains("may not use a port-forward"), "{text}");
             assert_eq!(text.contains("left to Kubernetes"), renewed_s_ago > 1);
         }
     }

@@ -42,6 +42,15 @@ impl Host {
         self.add_rules(&[(Direction::In, format!("tcp dport {port} drop"))])
     }
 
+    /// Like [`Host::block_tcp`], but the host itself still reaches the port, as behind a cloud's firewall.
+    ///
+    /// # Errors
+    /// As for [`Host::block_udp`].
+    pub fn block_remote_tcp(&self, port: u16) -> Result<()> {
+        let rule = format!("iifname != \"lo\" tcp dport {port} drop");
+        self.add_rules(&[(Direction::In, rule)])
+    }
+
     /// Answers RST for the TCP `port` of this host, as a firewall's REJECT does.
     ///
     /// # Errors

@@ -19,6 +19,7 @@ mod drill;
 mod echo;
 mod faults;
 mod fencing;
+mod first_minutes;
 mod image;
 mod impact;
 mod install;
@@ -247,6 +248,11 @@ const STAGES: &[Stage] = stages! {
     chart::cluster() => {
         "full_chart_aggregators_stay_on_control_plane_nodes_across_an_upgrade": chart::aggregators_stay,
         "full_chart_other_ports_and_tolerations_work": chart::other_ports_and_tolerations,
+    }
+    first_minutes::cluster() => {
+        "first_minutes_the_plugin_works_after_an_early_doctor_and_behind_a_firewall": first_minutes::firewall,
+        "full_first_minutes_a_webhook_that_fails_marks_is_named_and_exempted": first_minutes::mutating_webhook,
+        "full_first_minutes_doctor_cures_a_missing_binding_and_replaced_accounts": first_minutes::accounts,
     }
     install::without_dns() => {
         "full_install_a_request_on_a_tainted_node_is_echoed_and_evicts_nothing": install::tainted_node,

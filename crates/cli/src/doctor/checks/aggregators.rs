@@ -176,5 +176,14 @@ fn check_spread(facts: &Facts, responding: usize) -> Check {
             "kubectl get nodes -L topology.kubernetes.io/zone   # find other nodes to run them on",
         );
     }
-    Check::ok(name, all)
+    let mut pods = facts.discovery.aggregators.iter();
+    let Some(forwarded) = pods.find(|pod| pod.is_forwarded) else {
+        return Check::ok(name, all);
+    };
+    let reason = format!(
+        "{all}, through a port-forward. For users who may not use one, allow TCP {} from the API \
+         server to their nodes",
+        forwarded.port
+    );
+    Check::ok(name, reason)
 }

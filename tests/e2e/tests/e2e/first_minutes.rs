@@ -1,0 +1,209 @@
+//! What a new user meets: an early `doctor`, a firewall, a webhook on Nodes and a careless sync.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use k8s_openapi::ByteString;
+use serde_json::{Value, json};
+use swimlet_e2e::fencing::{self, apply};
+use swimlet_e2e::{Ledger, Mode, NAMESPACE, Release, SOON, Setup, World};
+use swimlet_rig::{User, eventually};
+use tokio::process::Command;
+
+const ADMIN_PORT: u16 = 10_273;
+const WEBHOOK_PORT: u16 = 8_443;
+
+/// Installs swimlet on a managed cluster, and runs `doctor` while a policy keeps the aggregators from
+/// creating their CA. The API server then holds connections from their startup.
+pub(crate) async fn cluster() -> World {
+    let mut setup = Setup::new(5, 0);
+    // Kubernetes must not mark a node while swimlet cannot.
+    setup.options.node_monitor_grace_period = Duration::from_mins(10);
+    let world = World::without_swimlet(setup).await;
+    let account = User::service_account(NAMESPACE, "swimlet-aggregator").username();
+    let policy = json!({
+        "matchConstraints": {"resourceRules": [{"apiGroups": [""], "apiVersions": ["v1"],
+            "operations": ["*"], "resources": ["secrets"]}]},
+        "validations": [{"expression": format!("request.userInfo.username != '{account}'")}],
+    });
+    let binding = json!({"policyName": "no-ca", "validationActions": ["Deny"]});
+    for (kind, spec) in [("Policy", policy), ("PolicyBinding", binding)] {
+        let object = json!({"apiVersion": "admissionregistration.k8s.io/v1",
+            "kind": format!("ValidatingAdmission{kind}"), "metadata": {"name": "no-ca"}, "spec": spec});
+        apply(&world.control_plane, &object).await.unwrap();
+    }
+    let early_doctor = async {
+        let found = finds(&world, "aggregators", "the aggregator is starting").await;
+        eprintln!("{found:#}");
+        kubectl(&world, "delete validatingadmissionpolicybinding no-ca").await;
+    };
+    tokio::join!(
+        world.install(Release::current(), Mode::Enforce),
+        early_doctor
+    );
+    world.settled().await;
+    world
+}
+
+pub(crate) async fn firewall(world: World) -> World {
+    let ledger = Ledger::open(&world);
+    let page = prints(&world, &User::Admin, "status", "State Working").await;
+    assert!(!page.contains("port-forward"), "{page}");
+
+    for binding in [
+        "clusterrolebinding anna --clusterrole=swimlet-cli",
+        "rolebinding anna --role=swimlet-cli --namespace=swimlet-system",
+    ] {
+        let command = format!("create {binding} --serviceaccount=default:anna");
+        kubectl(&world, &command).await;
+    }
+    for node in world.places() {
+        node.block_remote_tcp(ADMIN_PORT).unwrap();
+    }
+    let page = prints(
+        &world,
+        &User::Admin,
+        "status",
+        "(leader), through a port-forward",
+    )
+    .await;
+    assert!(page.contains("State Working: 0 of 5 nodes down"), "{page}");
+    let found = finds(&world, "aggregators", "through a port-forward").await;
+    assert_eq!(found["health"], "fine");
+
+    let anna = User::service_account("default", "anna");
+    let page = prints(&world, &anna, "status", "may not use a port-forward").await;
+    assert!(
+        page.contains("State Unknown") && page.contains("allow TCP 10273"),
+        "{page}"
+    );
+    assert!(!page.contains("left to Kubernetes"), "{page}");
+    for node in world.places() {
+        node.heal().unwrap();
+    }
+    ledger.check(&world, &[]);
+    world
+}
+
+/// The webhook denies nothing, but swimlet's policy takes its change for swimlet's.
+pub(crate) async fn mutating_webhook(world: World) -> World {
+    let host = world.control_plane.host();
+    let (address, port) = (host.address().to_string(), WEBHOOK_PORT.to_string());
+    let key = rcgen::generate_simple_self_signed([address.clone()]).unwrap();
+    let pem = host.folder().join("webhook.pem");
+    std::fs::write(&pem, key.cert.pem() + &key.signing_key.serialize_pem()).unwrap();
+    let mut python = std::process::Command::new("/usr/bin/python3");
+    let script = include_str!("first_minutes/overcommit.py");
+    python.args(["-c", script, &address, &port]).arg(pem);
+    let _backend = host.spawn("overcommit", &python).unwrap();
+    let mut configuration = json!({
+        "apiVersion": "admissionregistration.k8s.io/v1", "kind": "MutatingWebhookConfiguration",
+        "metadata": {"name": "overcommit"},
+        "webhooks": [{
+            "name": "nodes.swimlet.test", "sideEffects": "None", "admissionReviewVersions": ["v1"],
+            "clientConfig": {"url": format!("https://{address}:{port}/"),
+                "caBundle": ByteString(key.cert.pem().into_bytes())},
+            "rules": [{"apiGroups": [""], "apiVersions": ["v1"], "operations": ["UPDATE"],
+                "resources": ["nodes/status"]}],
+        }],
+    });
+    apply(&world.control_plane, &configuration).await.unwrap();
+    let warning = finds(&world, "node webhooks", "overcommit/nodes.swimlet.test").await;
+
+    let node = world.victim(0);
+    world.kill(&node);
+    let denial = "swimlet may not change the metadata of a Node";
+    let page = prints(&world, &User::Admin, "status", denial).await;
+    assert!(page.contains("State Degraded"), "{page}");
+    let explain = format!("explain {}", node.name());
+    eprintln!("{}", prints(&world, &User::Admin, &explain, denial).await);
+    let failure = finds(&world, "writes", denial).await;
+    assert_eq!(failure["health"], "broken");
+    assert_eq!(failure["next"], warning["next"]);
+
+    let advice = warning["next"].as_str().unwrap();
+    let condition: Value = serde_saphyr::from_str(&advice[advice.find('{').unwrap()..]).unwrap();
+    configuration["webhooks"][0]["matchConditions"] = json!([condition]);
+    apply(&world.control_plane, &configuration).await.unwrap();
+    world.wait_unreachable(node.name()).await;
+    prints(&world, &User::Admin, "status", "Working: 1 of 5 nodes down").await;
+    let page = prints(&world, &User::Admin, "doctor", "ok writes").await;
+    assert!(!page.contains("node webhooks"), "{page}");
+    kubectl(&world, "delete mutatingwebhookconfiguration overcommit").await;
+    world.revive(&node).await;
+    world
+}
+
+pub(crate) async fn accounts(world: World) -> World {
+    let ledger = Ledger::open(&world);
+    kubectl(&world, "delete clusterrolebinding swimlet-aggregator").await;
+    let found = finds(&world, "bindings", "ClusterRoleBinding swimlet-aggregator").await;
+    assert!(found["next"].to_string().contains("helm upgrade"));
+    world.helm_upgrade(&[]).await;
+    prints(&world, &User::Admin, "status", "State Working").await;
+
+    let both = "swimlet-agent swimlet-aggregator";
+    kubectl(
+        &world,
+        &format!("-n {NAMESPACE} delete serviceaccounts {both}"),
+    )
+    .await;
+    world.helm_upgrade(&[]).await;
+    let replaced = "younger than their pods: swimlet-agent, swimlet-aggregator";
+    prints(&world, &User::Admin, "doctor", "FAILED service accounts").await;
+    let found = finds(&world, "service accounts", replaced).await;
+    // The tests' helpers expect the aggregators on the first three nodes.
+    for node in world.nodes.iter().skip(world.places().len()) {
+        kubectl(&world, &format!("cordon {}", node.name())).await;
+    }
+    let (cure, _) = found["next"].as_str().unwrap().split_once('#').unwrap();
+    kubectl(&world, cure["kubectl".len()..].trim()).await;
+    eventually(5 * SOON, "the finding to clear", async || {
+        let page = plugin(&world, &User::Admin, "doctor").await?;
+        ensure!(
+            page.contains("is being renewed") && !page.contains("service accounts"),
+            page
+        );
+        Ok(Some(()))
+    })
+    .await
+    .unwrap();
+    ledger.check(&world, &[]);
+    world
+}
+
+async fn kubectl(world: &World, line: &str) {
+    fencing::kubectl(&world.control_plane, line).await.unwrap();
+}
+
+/// Returns what the plugin prints, without its line breaks.
+async fn plugin(world: &World, user: &User, line: &str) -> Result<String> {
+    let mut command = Command::new(&Release::current().program);
+    command.env_clear().args(line.split(' '));
+    command.env("KUBECONFIG", world.control_plane.kubeconfig(user).await?);
+    let printed = String::from_utf8(command.output().await?.stdout)?;
+    Ok(Vec::from_iter(printed.split_whitespace()).join(" "))
+}
+
+/// Waits until the plugin prints `words`, and returns its output.
+async fn prints(world: &World, user: &User, line: &str, words: &str) -> String {
+    let page = eventually(2 * SOON, words, async || {
+        let page = plugin(world, user, line).await?;
+        ensure!(page.contains(words), page);
+        Ok(Some(page))
+    });
+    page.await.unwrap()
+}
+
+/// Waits until `doctor` has a check of that name with `words` in its reason, and returns it.
+async fn finds(world: &World, name: &str, words: &str) -> Value {
+    let check = eventually(2 * SOON, words, async || {
+        let output = plugin(world, &User::Admin, "doctor -o json").await?;
+        let found: Value = serde_json::from_str(&output)?;
+        let mut checks = found["checks"].as_array().unwrap().iter();
+        let check = checks
+            .find(|check| check["name"] == name && check["reason"].to_string().contains(words));
+        Ok(Some(check.with_context(|| format!("{found:#}"))?.clone()))
+    });
+    check.await.unwrap()
+}
