@@ -4,10 +4,11 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 use crate::go::GoProgram;
 use crate::process::run;
+use crate::workdir::repository;
 
 /// A Kubernetes component that the rig runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,6 +88,26 @@ fn controlplane_binary() -> Result<PathBuf> {
     .map(|(name, value)| format!("-X k8s.io/component-base/version.{name}={value}"));
     let built = built("controlplane", ".", &flags.join(" "));
     built.context("cannot build Kubernetes; KUBEBUILDER_ASSETS can supply prebuilt binaries")
+}
+
+/// The folder of a release with kubeadm: `KUBEBUILDER_ASSETS`, or else conda-forge's, which is installed
+/// if it is not there yet.
+pub(crate) fn kubeadm_release() -> Result<PathBuf> {
+    const INSTALL: &str =
+        r#"set -e; source tests/controlplane/prebuilt >&2; printf %s "$KUBEBUILDER_ASSETS""#;
+    if let Some(mut kubeadm) = prebuilt("kubeadm") {
+        kubeadm.pop();
+        return Ok(std::path::absolute(kubeadm)?);
+    }
+    let mut install = Command::new("bash");
+    install.args(["-c", INSTALL]).current_dir(repository());
+    let folder = run(install.env_remove("KUBEBUILDER_ASSETS"), "bash")?;
+    ensure!(
+        !folder.is_empty(),
+        "kubeadm is missing: install micromamba (x86-64 only), or set KUBEBUILDER_ASSETS to a \
+         folder with kubeadm and the other programs of its release"
+    );
+    Ok(folder.into())
 }
 
 /// Helm from `KUBEBUILDER_ASSETS`, or else built if it is not there yet.

@@ -25,6 +25,7 @@ use crate::workdir::Workdir;
 
 mod addons;
 mod credentials;
+mod kubeadm;
 mod leaders;
 mod nodes;
 mod restore;
@@ -299,6 +300,9 @@ impl ControlPlane {
             specs.len()
         );
         self.write_files()?;
+        if self.options.kubeadm {
+            return self.kubeadm_init().await;
+        }
         if !specs.is_empty() {
             let names = specs.iter().map(|spec| &spec.name);
             let hosts = names.map(|name| self.boot_host(name, CpuWeight::CONTROL_PLANE));

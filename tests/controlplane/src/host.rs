@@ -141,8 +141,7 @@ impl Host {
     /// # Errors
     /// When it is missing or fails, with its standard error.
     pub fn run(&self, command: &Command) -> Result<String> {
-        let on_node = lock(&self.0.machine).as_ref().map(|it| it.inside(command));
-        if let Some(mut command) = on_node {
+        if let Some(mut command) = self.inside_node(command) {
             return run(&mut command, "bash");
         }
         match &self.0.place {
@@ -153,6 +152,12 @@ impl Host {
             }
             Place::Namespace(leg) => run(&mut netns::inside(&leg.namespace, command), "iproute2"),
         }
+    }
+
+    /// `command`, to be run inside this node. `None` if it has no power or is not a node.
+    pub(crate) fn inside_node(&self, command: &Command) -> Option<Command> {
+        let machine = lock(&self.0.machine);
+        machine.as_ref().map(|machine| machine.inside(command))
     }
 
     /// Runs `work` on a thread whose sockets are this host's.

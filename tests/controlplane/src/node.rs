@@ -11,12 +11,12 @@ use rustix::process::Signal;
 use crate::binary::Component;
 use crate::cgroup::CpuWeight;
 use crate::host::Host;
-use crate::process::{Process, send};
+use crate::process::{Process, output_of, send};
 
 mod services;
 mod virtual_machine;
 
-pub(crate) use services::{Access, DNS_ADDRESS, require_tools};
+pub(crate) use services::{Access, DNS_ADDRESS, login_shell, require_tools};
 pub use virtual_machine::VirtualMachine;
 
 /// How long an orderly shutdown leaves processes between SIGTERM and the loss of power.
@@ -102,16 +102,37 @@ impl Node {
         access: &Access,
         images: &[impl AsRef<Path>],
     ) -> Result<Self> {
-        host.start_service("containerd", services::containerd(&host)?)?;
-        let node = Self { host };
-        for image in images {
-            node.import(image.as_ref())?;
-        }
+        let node = Self::start_runtime(host, images)?;
         let kubelet = services::kubelet(&node, spec, access)?;
         node.start_service(Component::Kubelet.name(), kubelet)?;
         let proxy = services::proxy(&node, spec, access)?;
         node.start_service(Component::Proxy.name(), proxy)?;
         Ok(node)
+    }
+
+    /// Like [`Self::start`], but the kubelet waits for kubeadm's files, and kube-proxy is left to kubeadm.
+    pub(crate) fn start_for_kubeadm(host: Host, images: &[impl AsRef<Path>]) -> Result<Self> {
+        let node = Self::start_runtime(host, images)?;
+        node.start_service(Component::Kubelet.name(), services::kubelet_unit())?;
+        Ok(node)
+    }
+
+    fn start_runtime(host: Host, images: &[impl AsRef<Path>]) -> Result<Self> {
+        host.start_service("containerd", services::containerd(&host)?)?;
+        let node = Self { host };
+        for image in images {
+            node.import(image.as_ref())?;
+        }
+        Ok(node)
+    }
+
+    /// Runs a shell script as root, and returns its standard output.
+    ///
+    /// # Errors
+    /// When it fails, with its standard error, or the node has no power.
+    pub fn shell(&self, script: &str) -> Result<String> {
+        let shell = self.inside_node(login_shell().arg(script));
+        output_of(&mut shell.with_context(|| format!("{} has no power", self.name()))?)
     }
 
     pub(crate) fn import(&self, archive: &Path) -> Result<()> {

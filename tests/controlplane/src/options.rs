@@ -31,6 +31,8 @@ pub struct Options {
     /// The nodes that run etcd and the control plane behind a load balancer: one or three. With
     /// none, it runs on a host that is not a node, as in a managed cluster.
     pub control_plane_nodes: Vec<NodeSpec>,
+    /// Whether kubeadm sets up the cluster: see [`Options::kubeadm`].
+    pub kubeadm: bool,
     /// How that load balancer treats a dead API server. It does not check a single one.
     pub dead_connections: DeadConnections,
     /// Whether hosts, pods and Services have IPv6 addresses too. IPv4 stays the primary family.
@@ -62,6 +64,7 @@ impl Options {
         Self {
             network: NetworkMode::Machine,
             control_plane_nodes: Vec::new(),
+            kubeadm: false,
             dead_connections: DeadConnections::Closed,
             dual_stack: false,
             controllers: Vec::new(),
@@ -81,6 +84,18 @@ impl Options {
             network: NetworkMode::Namespaces,
             controllers: vec![String::from("*")],
             ..Self::machine()
+        }
+    }
+
+    /// A cluster from `kubeadm init` and `kubeadm join`. It needs one control-plane node.
+    ///
+    /// kubeadm configures the components, so their options do not apply, and a [`NodeSpec`] gives only
+    /// a name. The control plane runs in static pods, for which there are no process handles.
+    #[must_use]
+    pub fn kubeadm() -> Self {
+        Self {
+            kubeadm: true,
+            ..Self::namespaces()
         }
     }
 

@@ -125,6 +125,9 @@ impl ControlPlane {
     }
 
     fn start_worker(&self, spec: &NodeSpec) -> Result<Node> {
+        if self.options.kubeadm {
+            return self.kubeadm_join(spec);
+        }
         self.start_node(self.boot_host(&spec.name, CpuWeight::WORKER)?, spec)
     }
 
@@ -153,7 +156,7 @@ impl ControlPlane {
         Ok(node)
     }
 
-    async fn wait_node_ready(&self, node: &Node) -> Result<()> {
+    pub(super) async fn wait_node_ready(&self, node: &Node) -> Result<()> {
         let nodes: Api<ApiNode> = Api::all(self.client_for_admin().await?);
         let what = format!("node {} to be Ready", node.name());
         eventually(NODE_DEADLINE, &what, async || {

@@ -18,7 +18,7 @@ use crate::process::{Process, append};
 use crate::wait::eventually;
 
 /// Outside the subnets of hosts and pods.
-const SERVICE_NETWORK: &str = "10.255.0.0/24";
+pub(super) const SERVICE_NETWORK: &str = "10.255.0.0/24";
 const SERVICE_NETWORK_V6: &str = "fd00:255::/112";
 /// The address of the Service `kubernetes`.
 pub const KUBERNETES_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 255, 0, 1);

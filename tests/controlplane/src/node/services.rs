@@ -116,6 +116,20 @@ pub(super) fn kubelet(host: &Host, spec: &NodeSpec, access: &Access) -> Result<C
     Ok(after_containerd(&command))
 }
 
+/// Supervises the kubelet of a kubeadm node, as systemd would.
+pub(super) fn kubelet_unit() -> Command {
+    after_containerd(login_shell().arg("exec systemctl supervise"))
+}
+
+/// A shell that takes its script as a further argument. It does not inherit the environment, because
+/// kubeadm copies proxy settings into its pods.
+pub(crate) fn login_shell() -> Command {
+    const PATH: &str = "PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+    let mut shell = Command::new("env");
+    shell.args(["-i", PATH, "bash", "-c"]);
+    shell
+}
+
 pub(super) fn proxy(host: &Host, spec: &NodeSpec, access: &Access) -> Result<Command> {
     // It exits when its Node's addresses change, as they do if the kubelet registers more than 30 s
     // after its start. A real one is then restarted as a pod.
