@@ -23,6 +23,7 @@ mod first_minutes;
 mod image;
 mod impact;
 mod install;
+mod kubeadm;
 mod leases_off;
 mod machines;
 mod mark_delay;
@@ -40,6 +41,7 @@ mod repair;
 mod revoked;
 mod rollbacks;
 mod slow_etcd;
+mod slow_leases;
 mod stage;
 mod virtual_machine;
 mod webhooks;
@@ -70,6 +72,12 @@ macro_rules! stages {
 const STAGES: &[Stage] = stages! {
     echo::cluster_with_cleaner(Setup::new(5, 0)) => {
         "full_an_ordinary_week_does_no_harm_and_a_crash_still_fails_over": week::ordinary,
+    }
+    kubeadm::cluster() => {
+        "full_kubeadm_both_stages_an_upgrade_and_back": kubeadm::both_stages_and_back,
+    }
+    slow_leases::cluster() => {
+        "full_slow_leases_survive_a_restart_a_join_an_election_and_rejected_renewals": slow_leases::disruptions,
     }
     virtual_machine::cluster(Leases::Off) => {
         "full_vm_no_leases_the_cleaner_works_under_apparmor": virtual_machine::connection_cleaner,

@@ -1,0 +1,364 @@
+//! A kubeadm cluster goes through the README and both stages of docs/operate/relaxed.md, and back.
+
+use std::ops::Range;
+use std::process::Output;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use jiff::Timestamp;
+use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::core::v1::Pod;
+use kube::Api;
+use serde_json::{Value, json};
+use swimlet_e2e::{NAMESPACE, Release, SOON, Setup, World, programs};
+use swimlet_rig::{NodeSpec, Options, User, eventually, helm_binary, repository};
+use tokio::process::Command;
+use tokio::time::{Instant, sleep_until};
+
+use crate::proof;
+use crate::slow_leases::marks;
+
+const SLOW: &str = "Switch to slow Leases";
+const OFF: &str = "Turn the Leases off";
+const BACK_TO_SLOW: &str = "From Leases off to slow Leases";
+const RESTORE: &str = "Restore the default Leases";
+const FLAG: &str = "--node-monitor-grace-period=";
+/// How soon the leader must know a new grace period.
+const FOLLOWS_WITHIN: Duration = Duration::from_secs(30);
+/// Kubernetes' default.
+const DEFAULT_GRACE_PERIOD: Duration = Duration::from_secs(50);
+
+/// Three nodes, one for each aggregator. The nodes that crash join later.
+pub(crate) async fn cluster() -> World {
+    let mut setup = Setup::new(3, 1);
+    setup.options = Options::kubeadm();
+    World::without_swimlet(setup).await
+}
+
+pub(crate) async fn both_stages_and_back(world: World) -> World {
+    let mut run = Run {
+        world,
+        began: Instant::now(),
+        crashes: Vec::new(),
+        failures: Vec::new(),
+    };
+    run.install().await;
+    run.slow_leases().await;
+    run.leases_off().await;
+    run.upgrade().await;
+    run.back_to_slow_leases().await;
+    run.restore_and_uninstall().await;
+    run.finish()
+}
+
+struct Run {
+    world: World,
+    began: Instant,
+    /// The nodes that lost power, and how long each was away.
+    crashes: Vec<(String, Range<Timestamp>)>,
+    /// Wrong output of swimlet. It fails the test only at the end, so that one long run finds all of it.
+    failures: Vec<String>,
+}
+
+impl Run {
+    async fn install(&mut self) {
+        let (world, release) = (&self.world, Release::current());
+        world.control_plane.load_image(&release.archive).unwrap();
+        let namespace = release.prerequisite.as_ref().unwrap().display();
+        let install = release.install.join(" ");
+        let script = format!("kubectl apply -f '{namespace}' && helm {install}");
+        succeed(world, &script).await;
+        // Without a pause, so that `doctor` also runs while the aggregators start.
+        let passes = eventually(2 * SOON, "doctor to pass", async || {
+            let checks = doctor(world).await?;
+            for name in ["aggregators", "leader", "agents"] {
+                expect_check(&checks, name, "fine", &[])?;
+            }
+            Ok(Some(()))
+        });
+        let passes = passes.await;
+        self.record("doctor straight after helm install", passes);
+        self.advises("default Leases", "do not reduce Lease writes")
+            .await;
+
+        self.world.helm_upgrade(&["--set=mode=enforce"]).await;
+        let rollout = format!("kubectl -n {NAMESPACE} rollout status deploy/swimlet-aggregator");
+        succeed(&self.world, &rollout).await;
+        self.world.settled().await;
+        self.advises("default Leases", &format!("first set {FLAG}3m"))
+            .await;
+    }
+
+    async fn slow_leases(&mut self) {
+        self.change_grace_period(SLOW, 1, Some(3)).await;
+        self.advises("default Leases", "now set nodeLeaseDurationSeconds: 200")
+            .await;
+        self.change_leases(SLOW, 2, 200).await;
+
+        let specs = ["node-4", "node-5"].map(NodeSpec::new);
+        let joined = self.world.control_plane.add_nodes(&specs).await.unwrap();
+        self.world.nodes.extend(joined);
+        self.world.settled().await;
+        self.wait_leases(200).await;
+        self.advises("slow Leases", "no further step is needed")
+            .await;
+        proof::all_pass(&self.world).await;
+        self.crash().await;
+    }
+
+    async fn leases_off(&mut self) {
+        self.change_grace_period(OFF, 1, Some(10)).await;
+        self.advises("slow Leases", "now set nodeLeaseDurationSeconds: 86400")
+            .await;
+        self.change_leases(OFF, 2, 86_400).await;
+        self.advises("Leases off", "first set nodeLeaseDurationSeconds: 200")
+            .await;
+    }
+
+    /// The settings survive an upgrade, and `doctor` warns beforehand if they would not.
+    async fn upgrade(&mut self) {
+        let flap = "healthy nodes would flap";
+        self.warns_without("kubeadm-config", "node-monitor-grace-period", flap)
+            .await;
+        self.warns_without("kubelet-config", "nodeLeaseDurationSeconds", "would")
+            .await;
+        self.reports("kubeadm", "fine", &["an upgrade keeps"]).await;
+
+        // Otherwise a kubelet's own file would keep the setting, even if the upgrade did not write it.
+        let forget = "sed -i /nodeLeaseDurationSeconds/d /var/lib/kubelet/config.yaml";
+        for (index, node) in self.world.nodes.iter().enumerate() {
+            let upgrade = match index {
+                0 => "kubeadm upgrade apply --yes $(kubeadm version -o short)",
+                _ => "kubeadm upgrade node",
+            };
+            let script = format!("{forget} && {upgrade} && systemctl restart kubelet");
+            let upgraded = Timestamp::now();
+            node.shell(&script).unwrap();
+            wait_kubelet_restarted(&self.world, node.name(), upgraded).await;
+        }
+        self.wait_leases(86_400).await;
+        assert_eq!(flag(&self.world).await.unwrap().as_deref(), Some("10m"));
+        self.record("kubeadm upgrade", Ok(()));
+        self.advises("Leases off", "first set nodeLeaseDurationSeconds: 200")
+            .await;
+        self.world.settled().await;
+        proof::all_pass(&self.world).await;
+        self.crash().await;
+    }
+
+    async fn back_to_slow_leases(&mut self) {
+        self.change_leases(BACK_TO_SLOW, 1, 200).await;
+        self.advises("slow Leases", &format!("now set {FLAG}3m"))
+            .await;
+        self.change_grace_period(BACK_TO_SLOW, 2, Some(3)).await;
+        self.advises("slow Leases", "first set nodeLeaseDurationSeconds: 40")
+            .await;
+        proof::all_pass(&self.world).await;
+        self.crash().await;
+    }
+
+    async fn restore_and_uninstall(&mut self) {
+        self.change_leases(RESTORE, 1, 40).await;
+        self.advises("default Leases", "remove --node-monitor-grace-period")
+            .await;
+        self.change_grace_period(RESTORE, 2, None).await;
+        // The new controller manager first waits for its predecessor's Lease of 15 s.
+        let would_have_marked = Instant::now() + DEFAULT_GRACE_PERIOD + SOON / 2;
+        self.advises("default Leases", &format!("first set {FLAG}3m"))
+            .await;
+        self.crash().await;
+        self.world.assert_no_member_crashed().await;
+
+        let uninstall = format!("helm uninstall swimlet --namespace {NAMESPACE}");
+        let stderr = succeed(&self.world, &uninstall).await.stderr;
+        let stderr = String::from_utf8_lossy(&stderr);
+        let warning = "If node Leases are slow or off, restore them";
+        let warned = stderr.contains(warning).then_some(());
+        self.record("helm uninstall", warned.context(stderr.into_owned()));
+        sleep_until(would_have_marked).await;
+    }
+
+    /// Every mark was of a node without power.
+    fn finish(self) -> World {
+        let mut marks = marks(&self.world);
+        for (node, away) in &self.crashes {
+            let before = marks.len();
+            marks.retain(|mark| mark.name != *node || !away.contains(&mark.received));
+            assert!(marks.len() < before, "the audit log has no mark of {node}");
+        }
+        assert!(marks.is_empty(), "live nodes were marked: {marks:?}");
+        assert!(self.failures.is_empty(), "{}", self.failures.join("\n"));
+        self.world
+    }
+
+    /// Runs a step that sets the grace period to `minutes`, or removes the flag.
+    async fn change_grace_period(&mut self, section: &str, step: usize, minutes: Option<u64>) {
+        let world = &self.world;
+        let wanted = minutes.map(|minutes| format!("{minutes}m"));
+        let follows = async {
+            let restarted = async || Ok((flag(world).await? == wanted).then_some(()));
+            eventually(3 * SOON, "the pod to have the flag", restarted).await?;
+            let period = minutes.map_or(DEFAULT_GRACE_PERIOD, Duration::from_mins);
+            eventually(FOLLOWS_WITHIN, "the leader to follow", async || {
+                let known = leaders_grace_period(world).await?;
+                ensure!(known == period.as_secs_f64(), "it has {known}");
+                Ok(Some(()))
+            })
+            .await
+        };
+        let script = guide_step(section, step);
+        let (_, follows) = tokio::join!(succeed(world, &script), follows);
+        assert_eq!(flag(world).await.unwrap(), wanted);
+        self.record(&format!("{section}, step {step}"), follows);
+    }
+
+    async fn change_leases(&mut self, section: &str, step: usize, seconds: u64) {
+        succeed(&self.world, &guide_step(section, step)).await;
+        self.wait_leases(seconds).await;
+        self.record(&format!("{section}, step {step}"), Ok(()));
+    }
+
+    /// A new node's first Lease can take one renewal interval.
+    async fn wait_leases(&self, seconds: u64) {
+        let wanted = vec![seconds.to_string(); self.world.nodes.len()].join(" ");
+        let output = "-o=jsonpath={.items[*].spec.leaseDurationSeconds}";
+        let list = ["-n=kube-node-lease", "get", "leases", output];
+        let all = eventually(2 * SOON, "the Leases' duration", async || {
+            let found = self.world.control_plane.kubectl(&list).await?;
+            ensure!(found == wanted, "found {found}, expected {wanted}");
+            Ok(Some(()))
+        });
+        all.await.unwrap();
+    }
+
+    /// The two workers without an aggregator take turns, because swimlet delays a node's third mark.
+    async fn crash(&mut self) {
+        let node = self.world.victim(self.crashes.len());
+        let began = Timestamp::now();
+        self.world.kill(&node);
+        self.world.wait_unreachable(node.name()).await;
+        let took = Timestamp::now().duration_since(began).as_secs_f64();
+        node.power_on().unwrap();
+        self.world.wait_ready(node.name(), "True", None).await;
+        let away = began..Timestamp::now();
+        self.crashes.push((node.name().to_owned(), away));
+        self.world.settled().await;
+        self.record(&format!("a crash, marked after {took:.1} s"), Ok(()));
+    }
+
+    /// Renames `setting` in one of kubeadm's ConfigMaps while `doctor` runs.
+    async fn warns_without(&mut self, map: &str, setting: &str, consequence: &str) {
+        let rename = |from: &str, to: &str| {
+            format!(
+                "kubectl -n kube-system get cm {map} -o json | sed s/{from}/{to}/ | kubectl replace -f -"
+            )
+        };
+        succeed(&self.world, &rename(setting, "another-setting")).await;
+        self.reports("kubeadm", "odd", &["an upgrade would", map, consequence])
+            .await;
+        succeed(&self.world, &rename("another-setting", setting)).await;
+    }
+
+    async fn advises(&mut self, stage: &str, next: &str) {
+        self.reports("regime", "fine", &[stage, next]).await;
+    }
+
+    /// Waits until one check of `doctor` has this health and these phrases, and none has failed.
+    async fn reports(&mut self, name: &str, health: &str, phrases: &[&str]) {
+        let found = eventually(SOON, "doctor", async || {
+            let checks = doctor(&self.world).await?;
+            expect_check(&checks, name, health, phrases)?;
+            let failed = checks.iter().find(|check| check["health"] == "broken");
+            ensure!(failed.is_none(), "{}", json!(failed));
+            Ok(Some(()))
+        })
+        .await;
+        self.record(&format!("doctor reports {phrases:?}"), found);
+    }
+
+    fn record(&mut self, what: &str, result: Result<()>) {
+        eprintln!("kubeadm: {:>4} s  {what}", self.began.elapsed().as_secs());
+        if let Err(error) = result {
+            eprintln!("FAILED: {error:#}");
+            self.failures.push(format!("{what}: {error:#}"));
+        }
+    }
+}
+
+/// The guide's functions, and then the block of one step, counted from 1.
+fn guide_step(section: &str, step: usize) -> String {
+    let guide = std::fs::read_to_string(repository().join("docs/operate/relaxed.md")).unwrap();
+    let block = |section: &str, index: usize| {
+        let mut sections = guide.split("\n## ");
+        let text = sections.find(|text| text.starts_with(section));
+        let block = text.expect(section).split("```sh\n").nth(index);
+        block.expect(section).split("```").next().unwrap()
+    };
+    [block("Prepare your shell", 1), block(section, step)].concat()
+}
+
+/// Runs `script` in an operator's shell, which has kubectl with the plugin, Helm and ssh.
+async fn shell(world: &World, script: &str) -> Result<Output> {
+    let (cluster, programs, helm) = (&world.control_plane, programs(world), helm_binary()?);
+    let path = [programs, helm.with_file_name(""), "/usr/bin".into()];
+    let mut bash = Command::new("timeout");
+    bash.args(["5m", "bash", "-c", script]).env_clear();
+    bash.env("PATH", std::env::join_paths(path)?)
+        .env("KUBECONFIG", cluster.kubeconfig(&User::Admin).await?)
+        .env("HOME", cluster.folder());
+    Ok(bash.current_dir(repository()).output().await?)
+}
+
+async fn succeed(world: &World, script: &str) -> Output {
+    world.control_plane.write_ssh(&programs(world)).unwrap();
+    let output = shell(world, script).await.unwrap();
+    assert!(output.status.success(), "{script}\n{output:?}");
+    output
+}
+
+async fn doctor(world: &World) -> Result<Vec<Value>> {
+    let output = shell(world, "kubectl swimlet doctor -o json").await?;
+    let mut found: Value = serde_json::from_slice(&output.stdout).context(format!("{output:?}"))?;
+    Ok(serde_json::from_value(found["checks"].take())?)
+}
+
+fn expect_check(checks: &[Value], name: &str, health: &str, phrases: &[&str]) -> Result<()> {
+    let check = checks.iter().find(|check| check["name"] == name);
+    let check = check.with_context(|| format!("doctor has no check {name}"))?;
+    let text = format!("{} {}", check["reason"], check["next"]);
+    let has_phrases = phrases.iter().all(|phrase| text.contains(phrase));
+    ensure!(check["health"] == health && has_phrases, "{check}");
+    Ok(())
+}
+
+/// The grace period in the controller manager's pod.
+async fn flag(world: &World) -> Result<Option<String>> {
+    let pods = Api::<Pod>::namespaced(world.client.clone(), "kube-system");
+    let pod = pods.get("kube-controller-manager-node-1").await?;
+    let containers = pod.spec.into_iter().flat_map(|spec| spec.containers);
+    let mut words = containers.flat_map(|container| container.command.unwrap_or_default());
+    Ok(words.find_map(|word| word.strip_prefix(FLAG).map(String::from)))
+}
+
+/// The leader needs no token from its own host.
+async fn leaders_grace_period(world: &World) -> Result<Value> {
+    const GET: &str = "exec 3<>/dev/tcp/127.0.0.1/10273; \
+        printf 'GET /v1/status HTTP/1.0\\r\\n\\r\\n' >&3; cat <&3";
+    let response = world.leader().await.shell(GET)?;
+    let (_, body) = response.split_once("\r\n\r\n").context("no response")?;
+    Ok(serde_json::from_str::<Value>(body)?["regime"]["grace_s"].take())
+}
+
+/// With Leases off, a kubelet renews its Lease only when it starts.
+async fn wait_kubelet_restarted(world: &World, node: &str, since: Timestamp) {
+    let leases = Api::<Lease>::namespaced(world.client.clone(), "kube-node-lease");
+    let renewed = eventually(2 * SOON, "the kubelet to restart", async || {
+        let renewed = leases
+            .get(node)
+            .await?
+            .spec
+            .and_then(|spec| spec.renew_time);
+        Ok(renewed.filter(|time| time.0 > since))
+    });
+    renewed.await.unwrap();
+}
