@@ -143,6 +143,7 @@ async fn send(context: &Context, gate: &Gate, node: &NodeRef) -> Result<(), Fail
     if !is_current || !is_on || !context.authority.may_act() {
         return Err(Failure::Overtaken);
     }
+    // The kubelet resets the field whenever it differs, so a value that is still there is an open request.
     if view.has_request() {
         return Ok(());
     }

@@ -88,7 +88,7 @@ impl PodView {
         if !["Pending", "Running"].contains(&status.phase.as_str()) || is_stopping {
             return None;
         }
-        let (toleration, requested) = Carrier::find(&spec.tolerations)?;
+        let toleration = Carrier::find(&spec.tolerations)?;
         let unsigned = |number: i64| u64::try_from(number).unwrap_or_default();
         let deletion = is_deleted.then_some(metadata.generation);
         let target = Target {
@@ -97,7 +97,7 @@ impl PodView {
             pod: AgentPod {
                 uid: metadata.uid.as_str().into(),
                 generation: unsigned(metadata.generation),
-                requested: deletion.map_or(requested, unsigned),
+                requested: deletion.map_or(toleration.requested(), unsigned),
                 observed: Some(unsigned(status.observed_generation)).filter(|it| *it > 0),
             },
             runs: status.runs(),
@@ -181,11 +181,7 @@ mod tests {
     #[test]
     fn only_an_unfinished_pod_with_the_toleration_can_carry_a_request() {
         let (_, target) = pod("p", "", |_| {}).target().unwrap();
-        assert_eq!(
-            (target.toleration, target.pod.requested),
-            (Carrier::Keyed(1), 3)
-        );
-        assert_eq!(target.pod.observed, Some(2));
+        assert_eq!((target.pod.requested, target.pod.observed), (3, Some(2)));
         let changes: [fn(&mut Value); 4] = [
             |pod| pod["status"]["phase"] = json!("Failed"),
             |pod| pod["status"]["phase"] = json!("Succeeded"),

@@ -23,38 +23,62 @@ pub(super) struct Toleration {
     toleration_seconds: Option<i64>,
 }
 
-/// The toleration that carries a pod's requests, by its index in `spec.tolerations`.
+/// Added to a value that the toleration already has, because a patch that changes nothing does not raise
+/// the generation. A pod that was restored from a backup starts again at generation 1 with its old value.
+/// Release 0.3.0 ignores such a request, and overwrites it with its next one.
+const ALTERNATE_OFFSET: u64 = 1_000_000_000;
+
+/// The toleration that carries a pod's requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Carrier {
-    /// Its `tolerationSeconds` is the requested generation.
-    Keyed(usize),
-    /// Its `tolerationSeconds` is the start of [`KEYLESS_SECONDS`] plus the requested generation.
-    Keyless(usize),
+pub(super) struct Carrier {
+    /// Its index in `spec.tolerations`.
+    index: usize,
+    kind: Kind,
+    /// Its `tolerationSeconds`, less the offset of its kind.
+    value: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Keyed,
+    /// Its values begin at the start of [`KEYLESS_SECONDS`].
+    Keyless,
 }
 
 impl Carrier {
-    /// Returns the carrier, and the generation of its latest request; 0 before the first.
-    pub(super) fn find(tolerations: &[Toleration]) -> Option<(Self, u64)> {
-        let seconds = |it: &Toleration| u64::try_from(it.toleration_seconds?).ok();
+    pub(super) fn find(tolerations: &[Toleration]) -> Option<Self> {
+        let seconds = |toleration: &Toleration| u64::try_from(toleration.toleration_seconds?).ok();
         let all = || tolerations.iter().enumerate();
-        if let Some((index, it)) = all().find(|(_, it)| it.key == HEARTBEAT_TOLERATION) {
-            return Some((Self::Keyed(index), seconds(it).unwrap_or(0)));
+        let keyed = all().find(|(_, toleration)| toleration.key == HEARTBEAT_TOLERATION);
+        if let Some((index, toleration)) = keyed {
+            let (kind, value) = (Kind::Keyed, seconds(toleration).unwrap_or(0));
+            return Some(Self { index, kind, value });
         }
-        all().find_map(|(index, it)| {
-            let seconds = seconds(it).filter(|seconds| KEYLESS_SECONDS.contains(seconds))?;
-            let requested = seconds - KEYLESS_SECONDS.start();
-            (it.key.is_empty()).then_some((Self::Keyless(index), requested))
+        all().find_map(|(index, toleration)| {
+            let seconds =
+                seconds(toleration).filter(|seconds| KEYLESS_SECONDS.contains(seconds))?;
+            let (kind, value) = (Kind::Keyless, seconds - KEYLESS_SECONDS.start());
+            (toleration.key.is_empty()).then_some(Self { index, kind, value })
         })
     }
 
-    /// Returns the JSON patch (RFC 6902) that requests `generation + 1`. It fails unless the pod
-    /// still has this UID and generation.
+    /// Returns the generation of the latest request; 0 before the first.
+    pub(super) const fn requested(self) -> u64 {
+        self.value % ALTERNATE_OFFSET
+    }
+
+    /// Returns the JSON patch (RFC 6902) that requests `generation + 1`. It always changes the value,
+    /// and fails unless the pod still has this UID and generation.
     pub(super) fn patch(self, uid: &str, generation: u64) -> Value {
-        let (index, field, value, offset) = match self {
-            Self::Keyed(index) => (index, "key", HEARTBEAT_TOLERATION, 0),
-            Self::Keyless(index) => (index, "effect", "NoExecute", *KEYLESS_SECONDS.start()),
+        let (field, value, offset) = match self.kind {
+            Kind::Keyed => ("key", HEARTBEAT_TOLERATION, 0),
+            Kind::Keyless => ("effect", "NoExecute", *KEYLESS_SECONDS.start()),
         };
-        let toleration = format!("/spec/tolerations/{index}");
+        let mut next = generation.saturating_add(1);
+        if next == self.value {
+            next = next.saturating_add(ALTERNATE_OFFSET);
+        }
+        let toleration = format!("/spec/tolerations/{}", self.index);
         json!([
             {"op": "test", "path": "/metadata/uid", "value": uid},
             {"op": "test", "path": "/metadata/generation", "value": generation},
@@ -62,7 +86,7 @@ impl Carrier {
             {
                 "op": "add",
                 "path": format!("{toleration}/tolerationSeconds"),
-                "value": generation.saturating_add(offset + 1),
+                "value": next.saturating_add(offset),
             },
         ])
     }
@@ -72,7 +96,7 @@ impl Carrier {
 mod tests {
     use super::*;
 
-    fn find(tolerations: &[&Value]) -> Option<(Carrier, u64)> {
+    fn find(tolerations: &[&Value]) -> Option<Carrier> {
         Carrier::find(&serde_json::from_value::<Vec<_>>(json!(tolerations)).unwrap())
     }
 
@@ -85,14 +109,32 @@ mod tests {
     fn the_keyless_toleration_is_used_only_without_the_keyed_one() {
         let keyless = toleration("", 3_000_000_007);
         let keyed = toleration(HEARTBEAT_TOLERATION, 4);
-        assert_eq!(find(&[&keyless, &keyed]), Some((Carrier::Keyed(1), 4)));
-        assert_eq!(
-            find(&[&json!({}), &keyless]),
-            Some((Carrier::Keyless(1), 7))
-        );
-        let written = |carrier: Carrier| carrier.patch("uid", 7)[3]["value"].take();
-        assert_eq!(written(Carrier::Keyed(1)), 8);
-        assert_eq!(written(Carrier::Keyless(1)), 3_000_000_008_u64);
+        for (tolerations, requested, written) in [
+            ([&keyless, &keyed], 4, 8_u64),
+            ([&json!({}), &keyless], 7, 3_000_000_008),
+        ] {
+            let carrier = find(&tolerations).unwrap();
+            assert_eq!((carrier.index, carrier.requested()), (1, requested));
+            assert_eq!(carrier.patch("uid", 7)[3]["value"], written);
+        }
+    }
+
+    /// A restored pod has any earlier value, and a restored pod's backup can be restored again.
+    #[test]
+    fn a_request_changes_the_value_whatever_it_was() {
+        for (key, base) in [(HEARTBEAT_TOLERATION, 0), ("", 3_000_000_000)] {
+            for stored in (0..5).chain(1_000_000_000..1_000_000_005) {
+                for generation in 1..4 {
+                    let before = find(&[&toleration(key, base + stored)]).unwrap();
+                    let written = before.patch("uid", generation)[3]["value"].as_i64();
+                    let after = find(&[&toleration(key, written.unwrap())]).unwrap();
+                    assert_ne!(after, before);
+                    assert_eq!(after.requested(), generation + 1);
+                    // Release 0.3.0 understands only the plain value.
+                    assert!(after.value == generation + 1 || before.value == generation + 1);
+                }
+            }
+        }
     }
 
     /// A request would change when the agent is evicted.

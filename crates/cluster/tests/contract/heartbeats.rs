@@ -95,6 +95,21 @@ pub(crate) async fn a_request_raises_the_generation_and_its_echo_is_reported(ser
     }
 }
 
+/// A pod from a backup has generation 1, and the value of its first request.
+pub(crate) async fn a_request_to_a_restored_pod_raises_the_generation(server: Server) {
+    let mut restored = agent_pod("agent-a", "a");
+    restored["spec"]["tolerations"][1]["tolerationSeconds"] = json!(2);
+    make_running(&pods(&server), restored).await;
+    let mut edge = start(&server, Mode::Enforce);
+    let mut pod = next_pod(&mut edge, "a").await.unwrap();
+    edge.leads().await;
+    for raised in [2, 3] {
+        edge.handle.request_heartbeat(request(&pod)).unwrap();
+        pod = next_pod(&mut edge, "a").await.unwrap();
+        assert_eq!((pod.generation, pod.requested), (raised, raised));
+    }
+}
+
 pub(crate) async fn a_request_for_an_outdated_pod_changes_nothing(server: Server) {
     let (mut edge, pod) = leader(&server).await;
     let mut stale = request(&pod);

@@ -134,6 +134,7 @@ const CASES: &[Case] = cases! {
     }
     heartbeats {
         a_request_raises_the_generation_and_its_echo_is_reported,
+        a_request_to_a_restored_pod_raises_the_generation,
         a_request_for_an_outdated_pod_changes_nothing,
         a_request_that_is_denied_or_undone_fails,
         an_aborted_request_is_repeated_and_stored_once,
