@@ -57,7 +57,7 @@ fn admit(shared: &Arc<Shared>, incoming: Incoming) {
             counters.handshakes_accepted.inc();
             shared
                 .tasks
-                .spawn(handshake(shared.clone(), incoming, permit));
+                .spawn_request(handshake(shared.clone(), incoming, permit));
         }
         Admit::Retry => {
             counters.handshakes_retried.inc();

@@ -13,6 +13,7 @@ use quinn::{
 use rustls::crypto::ring::cipher_suite::TLS13_AES_128_GCM_SHA256;
 use rustls::crypto::tls13::OkmBlock;
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
+use tokio_util::sync::CancellationToken;
 
 use crate::ack_delay::WithAckDelay;
 use crate::backlog::Backlog;
@@ -143,6 +144,11 @@ pub(crate) fn bind(
     address: SocketAddr,
     server: ServerConfig,
     counters: Arc<Counters>,
+    #[cfg_attr(
+        not(target_os = "linux"),
+        expect(unused_variables, reason = "no ICMP errors are read")
+    )]
+    stop: &CancellationToken,
 ) -> Result<BoundEndpoint, StartError> {
     let failed = |source| StartError::Bind { address, source };
     let runtime = Arc::new(EndpointRuntime::default());
@@ -150,7 +156,8 @@ pub(crate) fn bind(
     let receive_buffer = receive_buffer_size(&socket).map_err(failed)?;
     let icmp_senders = Arc::new(IcmpSenders::default());
     #[cfg(target_os = "linux")]
-    let socket = crate::udp::register(&*runtime, socket, icmp_senders.clone()).map_err(failed)?;
+    let socket =
+        crate::udp::register(&*runtime, socket, icmp_senders.clone(), stop).map_err(failed)?;
     #[cfg(not(target_os = "linux"))]
     let socket = quinn::Runtime::wrap_udp_socket(&*runtime, socket).map_err(failed)?;
     let socket = SegmentingSocket::new(socket, counters);
@@ -331,7 +338,14 @@ mod tests {
         transport.initial_rtt(HOUR);
         let transport = Arc::new(transport);
         let server = server_config(&config, transport.clone(), store.current()).expect("a server");
-        let bound = bind(&config, any, server, Arc::default()).expect("a port");
+        let bound = bind(
+            &config,
+            any,
+            server,
+            Arc::default(),
+            &CancellationToken::new(),
+        )
+        .expect("a port");
 
         let unresponsive = UdpSocket::bind(any).expect("a socket that never responds");
         let (crypto, _) =

@@ -49,6 +49,7 @@ mod socket;
 mod stats;
 mod stream;
 mod sync;
+mod tasks;
 mod tls;
 mod transport;
 #[cfg(target_os = "linux")]

@@ -74,13 +74,16 @@ pub(crate) async fn establish(
                 evicted.close(code::DUPLICATE, b"");
             }
             shared.counters.links_doubled.inc();
-            shared.tasks.spawn(resolve_duplicate(
-                shared.clone(),
-                identity.clone(),
-                older,
-                id,
-                connection.clone(),
-            ));
+            shared.tasks.spawn(
+                "duplicate link",
+                resolve_duplicate(
+                    shared.clone(),
+                    identity.clone(),
+                    older,
+                    id,
+                    connection.clone(),
+                ),
+            );
             id
         }
         Inserted::Full => {
@@ -92,7 +95,7 @@ pub(crate) async fn establish(
     };
     drop(pool);
     let task = run(shared.clone(), identity, id, connection);
-    shared.tasks.spawn(task);
+    shared.tasks.spawn("link", task);
     Ok(())
 }
 

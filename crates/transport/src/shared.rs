@@ -11,7 +11,6 @@ use swimlet_protocol::stream::SyncPart;
 use swimlet_protocol::{MemberKey, lock};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use crate::admission::Admission;
 use crate::config::Config;
@@ -21,6 +20,7 @@ use crate::event::Event;
 use crate::pool::{Pool, PooledConnection};
 use crate::priority::{DroppedSignsOfLife, Priority};
 use crate::stats::Counters;
+use crate::tasks::Tasks;
 
 /// Shared by the handle and its tasks.
 pub(crate) struct Shared {
@@ -57,7 +57,7 @@ pub(crate) struct Shared {
     pub(crate) certificate_revoked: AtomicBool,
     pub(crate) dropped_signs_of_life: DroppedSignsOfLife,
     pub(crate) cancel: CancellationToken,
-    pub(crate) tasks: TaskTracker,
+    pub(crate) tasks: Tasks,
 }
 
 impl Shared {

@@ -210,7 +210,13 @@ mod tests {
     async fn one_call_fills_every_buffer_and_the_next_takes_the_rest() {
         let [sender, receiver] = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").unwrap());
         let address = receiver.local_addr().unwrap();
-        let inner = crate::udp::register(&quinn::TokioRuntime, receiver, Arc::default()).unwrap();
+        let inner = crate::udp::register(
+            &quinn::TokioRuntime,
+            receiver,
+            Arc::default(),
+            &Default::default(),
+        )
+        .unwrap();
         let socket = SegmentingSocket::new(inner, Arc::default());
         for number in 0..40 {
             let datagram = [FIXED_BIT | number; UDP_PAYLOAD_MIN];

@@ -75,7 +75,7 @@ pub(crate) fn serve(
         return shared.counters.syncs_over_limit.inc();
     };
     let (shared, identity, connection) = (shared.clone(), identity.clone(), connection.clone());
-    shared.tasks.clone().spawn(async move {
+    shared.clone().tasks.spawn_request(async move {
         let serving = async {
             respond(&shared, &identity, &mut send, receive).await?;
             // The acknowledgement is delayed, and the next sync need not wait for it.

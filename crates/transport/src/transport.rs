@@ -7,6 +7,7 @@ mod opaque;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -19,7 +20,6 @@ use swimlet_protocol::{Frame, Identity, MemberKey, NodeName, lock};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tokio_util::task::TaskTracker;
 
 pub use self::opaque::{OpaqueEvent, OpaqueReceiver};
 use crate::accept;
@@ -34,6 +34,7 @@ use crate::priority::DroppedSignsOfLife;
 use crate::revocation::Revocations;
 use crate::shared::Shared;
 use crate::stats::{Counters, Stats};
+use crate::tasks::Tasks;
 use crate::{check, dial, enrol, revocation_sync, sync};
 
 /// How long a shutdown lets its connections send and repeat their close. They would drain for three probe
@@ -85,14 +86,16 @@ impl Transport {
         });
         for bound in &shared.endpoints {
             let accept = accept::run(shared.clone(), bound.clone());
-            shared.tasks.spawn(accept);
+            shared.tasks.spawn("accept", accept);
         }
         if !shared.store.is_static() {
-            shared.tasks.spawn(watch_credentials(shared.clone()));
+            shared
+                .tasks
+                .spawn("certificate reload", watch_credentials(shared.clone()));
         }
         shared
             .tasks
-            .spawn(revocation_sync::keep_current(shared.clone()));
+            .spawn("revocations", revocation_sync::keep_current(shared.clone()));
         let stop = Arc::new(shared.cancel.clone().drop_guard());
         let transport = Self {
             shared,
@@ -141,7 +144,7 @@ impl Transport {
             return self.dial_failed(key, DialError::QueueFull);
         };
         let dial = dial::dial(shared.clone(), peer.clone(), addresses.to_vec(), permit);
-        shared.tasks.spawn(dial);
+        shared.tasks.spawn("dial", dial);
     }
 
     /// Connects to any member of this cluster at `address`, and syncs with it.
@@ -155,7 +158,7 @@ impl Transport {
             return self.try_emit(Event::JoinFailed { address, reason });
         };
         let join = dial::join(shared.clone(), address, request, permit);
-        shared.tasks.spawn(join);
+        shared.tasks.spawn("join", join);
     }
 
     /// Sends a frame over the link to `to`.
@@ -190,7 +193,7 @@ impl Transport {
         if shared.outgoing_syncs.available_permits() == 0 {
             return shared.counters.syncs_over_limit.inc();
         }
-        self.shared.tasks.spawn(async move {
+        self.shared.tasks.spawn("sync", async move {
             // `request_sync` counts and logs failures.
             let _ = sync::request_sync(&shared, to, connection, request).await;
         });
@@ -303,7 +306,7 @@ impl Transport {
     }
 
     /// Completes when the transport has stopped: by [`shutdown`](Self::shutdown),
-    /// because the event receiver was dropped, or because an endpoint failed.
+    /// because the event receiver was dropped, or because an endpoint or a task failed.
     pub async fn stopped(&self) {
         self.shared.cancel.cancelled().await;
     }
@@ -314,7 +317,6 @@ impl Transport {
         let shared = &self.shared;
         shared.close_all(code::STOPPING);
         shared.cancel.cancel();
-        shared.tasks.close();
         let idle = async {
             for bound in &shared.endpoints {
                 bound.endpoint.wait_idle().await;
@@ -367,10 +369,11 @@ fn shared(config: Config, store: Store, events: mpsc::Sender<Event>) -> Result<S
     let transport = endpoint::transport_config(&config)?;
     let server = endpoint::server_config(&config, transport.clone(), store.current())?;
     let counters = Arc::new(Counters::default());
+    let cancel = CancellationToken::new();
     let endpoints = config
         .listen
         .iter()
-        .map(|&address| endpoint::bind(&config, address, server.clone(), counters.clone()))
+        .map(|&address| endpoint::bind(&config, address, server.clone(), counters.clone(), &cancel))
         .collect::<Result<Vec<BoundEndpoint>, StartError>>()?;
     let own = config.identity.key();
     Ok(Shared {
@@ -395,8 +398,8 @@ fn shared(config: Config, store: Store, events: mpsc::Sender<Event>) -> Result<S
         certificate_revoked: AtomicBool::new(false),
         dropped_signs_of_life: DroppedSignsOfLife::default(),
         opaque: None,
-        cancel: CancellationToken::new(),
-        tasks: TaskTracker::new(),
+        tasks: Tasks::new(cancel.clone()),
+        cancel,
         config,
     })
 }
@@ -422,9 +425,18 @@ async fn watch_credentials(shared: Arc<Shared>) {
 
 async fn reload(shared: &Arc<Shared>) -> Result<bool, CredentialsError> {
     let reader = shared.clone();
-    let reloaded = match tokio::task::spawn_blocking(move || reader.store.reload()).await {
+    // Tokio panics if it has no thread and cannot start one, as on a host without free PIDs. Exiting
+    // would not help, because the container could not start again either.
+    let read = || tokio::task::spawn_blocking(move || reader.store.reload());
+    let Ok(reading) = catch_unwind(AssertUnwindSafe(read)) else {
+        shared.counters.credentials_rejected.inc();
+        tracing::warn!("cannot start a thread to reload the TLS credentials; retrying");
+        return Ok(false);
+    };
+    let reloaded = match reading.await {
         Ok(reloaded) => reloaded,
-        // This happens only while the runtime shuts down.
+        Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
+        // The runtime is shutting down.
         Err(_) => return Ok(false),
     };
     match reloaded {

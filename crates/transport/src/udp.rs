@@ -16,9 +16,11 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::task::coop::consume_budget;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use crate::icmp::{IcmpError, queue_errors};
 use crate::icmp_senders::IcmpSenders;
+use crate::tasks::stop_on_panic;
 
 /// A retry fails only if another ICMP error arrives within microseconds, or if the send itself is at fault.
 const SEND_RETRIES: usize = 3;
@@ -46,9 +48,11 @@ pub(crate) fn register(
     runtime: &dyn Runtime,
     socket: UdpSocket,
     senders: Arc<IcmpSenders>,
+    stop: &CancellationToken,
 ) -> io::Result<Arc<dyn AsyncUdpSocket>> {
     let socket = Arc::new(Socket::new(socket)?);
-    runtime.spawn(Box::pin(socket.clone().read_errors(senders)));
+    let reader = socket.clone().read_errors(senders);
+    runtime.spawn(Box::pin(stop_on_panic("ICMP errors", stop.clone(), reader)));
     Ok(socket)
 }
 
@@ -201,6 +205,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[expect(clippy::disallowed_methods, reason = "a thread of a test")]
     async fn a_sender_is_woken_when_a_full_socket_has_room() {
         // A UDP send buffer on loopback never fills, because packets are delivered or dropped
         // immediately. A Unix datagram socket stays full until the other end reads, so it is used

@@ -131,7 +131,11 @@ impl LeaseReader {
                         (request, read)
                     });
                 }
-                Some(Ok((request, read))) = reads.join_next() => {
+                Some(joined) = reads.join_next() => {
+                    // Reads are never aborted, so an error is a panic. Returning ends the process.
+                    let Ok((request, read)) = joined else {
+                        return tracing::error!("a task that reads a node's Lease panicked");
+                    };
                     let ReadRequest { node, deadline, permit } = request;
                     let mut read = self.classify(&node, read);
                     if Instant::now() > deadline {
