@@ -17,6 +17,7 @@ mod kueue;
 mod node_leases;
 mod node_webhooks;
 pub(super) mod pod_fault;
+mod proof_checks;
 mod rollouts;
 mod workloads;
 

@@ -53,7 +53,9 @@ pub(super) fn needing_proof(proof: &v1::ProofOfLife) -> u64 {
 /// Describes a shared cause that affects `nodes` nodes.
 pub(super) fn shared_cause(nodes: u64) -> String {
     let nodes = count(nodes, "node");
-    format!("{nodes} lack proof of life at once, so swimlet does not mark them for that")
+    format!(
+        "{nodes} lack proof of life at once, so swimlet delays marking those that may still serve"
+    )
 }
 
 /// Describes how many nodes can receive a heartbeat request.

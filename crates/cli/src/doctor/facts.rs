@@ -67,6 +67,8 @@ pub(super) struct Facts {
     pub(super) overload: Option<Overload>,
     pub(super) nodes: Option<Vec<NodeFacts>>,
     pub(super) verdicts: Option<v1::Verdicts>,
+    /// The leader's reports on the nodes that may lack proof of life.
+    pub(super) node_reports: Vec<v1::NodeReport>,
     /// `None` if no aggregator returned its view of the nodes.
     pub(super) down: Option<Down>,
     /// The failed nodes that still have Ready pods, from the leader or else from the API server.
@@ -161,6 +163,7 @@ impl Facts {
             ahead_s: cluster.ahead_s,
             election_errors: super::election::errors(cluster, &discovery).await,
             accounts: Accounts::gather(cluster).await,
+            node_reports: super::proof_checks::gather(cluster, &discovery, verdicts.as_ref()).await,
             overload: Overload::of_leader(cluster, &discovery).await,
             pod_network: crate::network::pod_network(cluster, &discovery).await,
             node_webhooks: super::node_webhooks::gather(cluster).await,

@@ -96,7 +96,7 @@ function leaderState({ head, counts, nodes: all, failedMarks }) {
     return message("bad", "Degraded", `swimlet cannot mark ${failed.node}`, `${failed.error}.`, nodes(counts), DOCTOR);
   }
   if (head.shared_cause) {
-    return message("bad", "Restricted", `${count(head.shared_cause, "node")} lack proof of life at once`, "swimlet assumes a shared cause, and does not mark them for that.", nodes(counts), DOCTOR);
+    return message("bad", "Restricted", `${count(head.shared_cause, "node")} lack proof of life at once`, "swimlet assumes a shared cause, and delays marking those that may still serve.", nodes(counts), DOCTOR);
   }
   // `graded` stays on for a minute after a mass failure, even if all its nodes were marked.
   const brakes = head.brakes.filter((brake) => brake !== "paused" && brake !== "covered-by-none" && (brake !== "graded" || counts.held > 0));

@@ -5,6 +5,7 @@ use super::super::super::requests::{
 };
 use super::super::super::text::count;
 use super::super::facts::Facts;
+use super::super::proof_checks::failed_requests;
 use super::super::{Check, Health};
 use super::admission::may_refuse_node_requests;
 use super::name_list;
@@ -31,7 +32,7 @@ const NAME: &str = "heartbeat requests";
 
 /// Checks that the leader can ask the kubelet of every node with an agent for a heartbeat.
 pub(super) fn heartbeat_requests(facts: &Facts, status: &v1::Status) -> Check {
-    let check = examine(status);
+    let check = examine(facts, status);
     let restore = match status.regime.regime.as_deref() {
         Some("relaxed") => RESTORE,
         Some("external") => RESTORE_EXTERNAL,
@@ -63,7 +64,7 @@ pub(super) fn heartbeat_requests(facts: &Facts, status: &v1::Status) -> Check {
 }
 
 /// Checks heartbeat requests regardless of the Lease settings.
-fn examine(status: &v1::Status) -> Check {
+fn examine(facts: &Facts, status: &v1::Status) -> Check {
     let Some(requests) = &status.heartbeat_requests else {
         let reason = format!("aggregator version {} does not report them", status.version);
         return Check::unknown(NAME, reason);
@@ -79,7 +80,17 @@ fn examine(status: &v1::Status) -> Check {
         let reason = format!("off, so no kubelet is asked. {}", cost_without_requests());
         return Check::warning(NAME, reason).next("set heartbeat-requests to auto");
     }
-    let mut findings = vec![coverage(requests)];
+    let failed = failed_requests(facts, requests);
+    let mut findings = vec![if failed.is_empty() {
+        coverage(requests)
+    } else {
+        let all = count(with_agent(requests), "node");
+        let names = name_list(&failed);
+        format!(
+            "requests fail on {} of {all} with an agent: {names}",
+            failed.len()
+        )
+    }];
     if requests.unsupported > 0 {
         let nodes = count(requests.unsupported, "node");
         findings.push(format!("{nodes} with a kubelet before 1.34"));
@@ -103,10 +114,10 @@ fn examine(status: &v1::Status) -> Check {
         findings.push(format!("{nodes} did not answer"));
     }
     let mut reason = findings.join("; ");
-    if requests.failing || requests.askable < with_agent(requests) {
+    if requests.failing || !failed.is_empty() || requests.askable < with_agent(requests) {
         reason = format!("{reason}. {}", cost_without_requests());
     }
-    if requests_work(requests) {
+    if requests_work(requests) && failed.is_empty() {
         Check::ok(NAME, reason)
     } else {
         Check::warning(NAME, reason).next(RUNBOOK)

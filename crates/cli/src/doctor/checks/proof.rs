@@ -1,11 +1,12 @@
-//! Proof of life: the nodes that must keep their Lease, and a shared cause.
+//! Proof of life: which check fails where, the nodes that must keep their Lease, and a shared cause.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::super::requests::{needing_proof, shared_cause};
 use super::super::super::text::{as_u64, count};
 use super::super::Check;
 use super::super::facts::Facts;
+use super::super::proof_checks::{failing_check, has_failed};
 use super::name_list;
 use swimlet_api::v1;
 
@@ -15,7 +16,9 @@ const KEEP: &str = "see docs/operate/relaxed.md#nodes-that-must-keep-their-lease
 /// Returns no check while Leases are the proof of life for every node and no shared cause lasts.
 pub(super) fn checks(facts: &Facts, status: &v1::Status) -> impl Iterator<Item = Check> {
     let shared = status.shared_cause.map(|nodes| {
-        Check::broken("shared cause", shared_cause(nodes))
+        let mut findings = vec![shared_cause(nodes)];
+        findings.extend(failing_checks(facts).iter().map(describe));
+        Check::broken("shared cause", findings.join("; "))
             .next("see docs/operate/alerts.md#swimletmanycutofffromapi")
     });
     let proof = status.proof.as_ref().filter(|it| needing_proof(it) > 0);
@@ -33,6 +36,10 @@ fn nodes(facts: &Facts, status: &v1::Status, proof: &v1::ProofOfLife) -> Check {
     ] {
         findings.extend((nodes > 0).then(|| format!("{what} {nodes}")));
     }
+    let failing_checks = failing_checks(facts);
+    if status.shared_cause.is_none() {
+        findings.extend(failing_checks.iter().map(describe));
+    }
     let mut findings = findings.join("; ");
     let requests = status.heartbeat_requests.as_ref();
     if requests.is_some_and(|it| it.failing) {
@@ -42,7 +49,12 @@ fn nodes(facts: &Facts, status: &v1::Status, proof: &v1::ProofOfLife) -> Check {
         return Check::warning(NAME, reason).next(KEEP);
     }
     let (leased, others) = by_lease(facts, proof);
-    let lacking = proof.keep_lease.saturating_sub(as_u64(leased.len()));
+    let verdicts = facts.verdicts.iter().flat_map(|verdicts| &verdicts.nodes);
+    let failed = verdicts.filter(|node| has_failed(node));
+    let failed = BTreeSet::from_iter(failed.map(|node| node.name.as_str()));
+    let (failed, others): (Vec<_>, Vec<_>) =
+        others.into_iter().partition(|name| failed.contains(name));
+    let lacking = (proof.keep_lease).saturating_sub(as_u64(leased.len() + failed.len()));
     if lacking > 0 {
         let mut reason = format!(
             "{findings}. {} must keep the default Lease, because the check does not work there or \
@@ -63,20 +75,35 @@ fn nodes(facts: &Facts, status: &v1::Status, proof: &v1::ProofOfLife) -> Check {
             findings = format!("{findings}: {}", name_list(&leased));
         }
     }
-    if proof.failing > 0 {
-        if proof.passing == 0 {
+    if proof.failing > 0 || !failed.is_empty() {
+        if proof.failing > 0 && proof.passing == 0 {
             findings = format!(
                 "{findings}. If the signing key of service accounts was replaced, run `kubectl -n \
                  {} rollout restart daemonset swimlet-agent`",
                 facts.namespace
             );
         }
-        return Check::warning(NAME, findings).next(format!(
-            "kubectl -n {} logs -l app.kubernetes.io/component=agent --prefix | grep 'proof check'",
-            facts.namespace
-        ));
+        let mut affected = failed.iter().chain(failing_checks.values().flatten());
+        let node = affected.find(|name| !leased.contains(name));
+        let explain = facts.explain_command(node.unwrap_or(&"NODE"));
+        return Check::warning(NAME, findings).next(explain);
     }
     Check::ok(NAME, findings)
+}
+
+/// The names of the nodes, by the check that fails on them.
+fn failing_checks(facts: &Facts) -> BTreeMap<String, BTreeSet<&str>> {
+    let mut checks = BTreeMap::<_, BTreeSet<_>>::new();
+    for report in &facts.node_reports {
+        if let Some((check, node)) = failing_check(report).zip(report.standing.as_ref()) {
+            checks.entry(check).or_default().insert(node.name.as_str());
+        }
+    }
+    checks
+}
+
+fn describe((check, nodes): (&String, &BTreeSet<&str>)) -> String {
+    format!("on {}, {check}", name_list(&Vec::from_iter(nodes)))
 }
 
 /// Splits the nodes that need the default Lease into those that have it, and the others.

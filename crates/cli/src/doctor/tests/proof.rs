@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use super::super::node_leases::with_default_lease;
+use super::super::proof_checks::candidates;
 use super::*;
 
 const NAME: &str = "proof of life";
@@ -115,4 +116,106 @@ fn the_shutdown_of_most_agents_is_reported_as_a_warning_and_not_as_a_restriction
     finds("writes", Health::Warning, &["not restricted"], |facts| {
         status(facts, 0).brakes = vec!["covered-by-none".to_owned()];
     });
+}
+
+fn standing(name: &str, verdict: &str, request: &str, asked_s_ago: u64) -> v1::Standing {
+    let request = json!({ "state": request, "asked_ms_ago": asked_s_ago * 1_000 });
+    let node = json!({ "name": name, "verdict": verdict, "heartbeat_request": request });
+    serde_json::from_value(node).unwrap()
+}
+
+fn report(name: &str, mut fields: serde_json::Value) -> v1::NodeReport {
+    fields["standing"] = json!({ "name": name });
+    serde_json::from_value(fields).unwrap()
+}
+
+fn check_named(name: &str, facts: &Facts) -> Check {
+    let mut checks = checks::all(facts).into_iter();
+    checks.find(|check| check.name == name).unwrap()
+}
+
+#[test]
+fn each_failing_check_is_named_with_its_nodes() {
+    let mut facts = healthy();
+    proof(&mut facts).failing = 5;
+    let failing = |self_check| json!({ "proof": { "state": "failing" }, "own_word": self_check });
+    facts.node_reports = vec![
+        report("a", failing(json!({ "kubelet_fails_ms": 1 }))),
+        report("c", failing(json!({ "api_fails_ms": 1 }))),
+        report("b", failing(json!({ "api_fails_ms": 1 }))),
+        report("d", failing(json!({}))),
+        report("well", json!({ "proof": { "state": "passing" } })),
+    ];
+    for (name, shared_cause) in [(NAME, None), ("shared cause", Some(4))] {
+        status(&mut facts, 0).shared_cause = shared_cause;
+        let reason = check_named(name, &facts).reason;
+        for part in [
+            "on a, the kubelet's health check fails",
+            "on b, c, the agent cannot reach the API server",
+            "on d, only the proof check fails",
+        ] {
+            assert!(
+                reason.contains(part) && !reason.contains("well"),
+                "{reason}"
+            );
+        }
+    }
+    let next = check_named(NAME, &facts).next.unwrap();
+    assert!(next.starts_with("swimlet explain d "), "{next}");
+}
+
+#[test]
+fn a_node_that_has_lost_its_runtime_is_not_told_to_keep_its_lease() {
+    for (verdict, suspected) in [("Withheld", false), ("Left", false), ("Alive", true)] {
+        let mut facts = healthy();
+        let proof = proof(&mut facts);
+        (proof.no_answer, proof.keep_lease) = (1, 1);
+        facts.verdicts.as_mut().unwrap().nodes[0] = v1::Standing {
+            keep_lease: true,
+            suspected,
+            ..standing("a", verdict, "unanswered", 9)
+        };
+        let found = json!({ "agent": v1::Found::AGENT_LEFT, "port": "refuses connections" });
+        facts.node_reports = vec![report("a", json!({ "found": found }))];
+        let check = check_named(NAME, &facts);
+        let cause = "on a, the agent does not answer (kubelet port: refuses connections)";
+        assert!(check.reason.ends_with(cause), "{check:?}");
+        assert_eq!(check.health, Health::Warning);
+        assert!(check.next.unwrap().starts_with("swimlet explain a "));
+    }
+}
+
+#[test]
+fn in_a_large_cluster_the_reports_of_the_failing_nodes_are_read() {
+    let mut nodes = vec![standing("well", "Alive", "answered", 3_600); 100];
+    nodes.extend([
+        standing("asked", "Alive", "answered", 20),
+        standing("marked", "Unreachable", "unanswered", 1),
+        standing("suppressed", "Withheld", "unanswered", 7_200),
+    ]);
+    let names = Vec::from_iter(candidates(&nodes).map(|node| node.name.as_str()));
+    assert_eq!(names[..3], ["suppressed", "asked", "well"]);
+    assert_eq!(names.len(), 20);
+}
+
+/// The most recent request of the cluster may have gone to another node, and succeeded.
+#[test]
+fn the_nodes_whose_requests_fail_are_named() {
+    let mut facts = healthy();
+    facts.verdicts.as_mut().unwrap().nodes = vec![
+        standing("a", "Alive", "failed", 30),
+        standing("b", "Alive", "answered", 1),
+        standing("c", "Alive", "failed", 3_600),
+        standing("d", "Unreachable", "failed", 30),
+    ];
+    for (failing, nodes) in [
+        (false, "1 of 6 nodes with an agent: a. "),
+        (true, "2 of 6 nodes with an agent: a, c; "),
+    ] {
+        requests(status(&mut facts, 0)).failing = failing;
+        let check = check_named("heartbeat requests", &facts);
+        assert_eq!(check.health, Health::Warning);
+        let start = format!("requests fail on {nodes}");
+        assert!(check.reason.starts_with(&start), "{check:?}");
+    }
 }
