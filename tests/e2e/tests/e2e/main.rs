@@ -25,6 +25,7 @@ mod impact;
 mod install;
 mod kubeadm;
 mod leases_off;
+mod like_kubernetes;
 mod machines;
 mod mark_delay;
 mod node_requests;
@@ -218,6 +219,14 @@ const STAGES: &[Stage] = stages! {
         "full_leases_off_a_node_that_shuts_down_is_marked": leases_off::shutdown,
         "leases_off_a_kubelet_that_loses_the_api_server_is_marked": proof::kubelet_loses_the_api_server,
         "leases_off_a_zone_that_loses_power_is_marked": leases_off::zone_loses_power,
+    }
+    like_kubernetes::cluster(6) => {
+        "full_like_kubernetes_a_crash_with_restored_agent_pods_is_marked_in_seconds": like_kubernetes::crash_with_restored_agent_pods,
+        "full_like_kubernetes_a_throttled_kubelet_is_not_marked": like_kubernetes::kubelet_is_throttled,
+        "full_like_kubernetes_three_of_six_without_a_runtime_are_marked": like_kubernetes::three_nodes_lose_their_runtime,
+    }
+    like_kubernetes::cluster(8) => {
+        "full_like_kubernetes_three_hung_hosts_of_eight_are_marked": like_kubernetes::three_hosts_hang,
     }
     World::without_swimlet(leases_off::setup(8)) => {
         "full_bad_day_three_nodes_die_while_etcd_is_slow": slow_etcd::three_nodes_die,

@@ -167,7 +167,7 @@ async fn is_reported_before_its_mark(world: &World, node: &Node) {
 }
 
 /// The number of accepted requests through the Node.
-fn requests_through(world: &World, node: &Node) -> usize {
+pub(crate) fn requests_through(world: &World, node: &Node) -> usize {
     let requests = world.node_requests().into_iter();
     requests
         .filter(|request| request.name == node.name() && request.code == 200)

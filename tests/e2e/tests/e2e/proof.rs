@@ -226,7 +226,8 @@ pub(crate) async fn priority_level_is_saturated(world: World) -> World {
     deny_requests(&world).await;
     // With no shares, the level runs one request at a time and rejects the others.
     limit_system_level(&world, Some(0)).await;
-    during(occupy_system_level(&world), marks_nothing(&world, &ledger)).await;
+    let occupied = occupy_priority_level(&world, "slow-client");
+    during(occupied, marks_nothing(&world, &ledger)).await;
     limit_system_level(&world, None).await;
     all_pass(&world).await;
     ledger.holds(&world, Duration::from_secs(20), &[]).await;
@@ -338,7 +339,7 @@ fn pod_updates() -> Value {
     json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["UPDATE"], "resources": ["pods"]})
 }
 
-async fn create(world: &World, object: &Value) {
+pub(crate) async fn create(world: &World, object: &Value) {
     let file = world.control_plane.folder().join("admission.json");
     std::fs::write(&file, object.to_string()).unwrap();
     // Client-side validation downloads the whole OpenAPI schema, which is slow on a busy machine.
@@ -365,11 +366,11 @@ async fn limit_system_level(world: &World, shares: Option<u32>) {
 }
 
 /// Keeps a request of a node open at all times, by never sending its body.
-async fn occupy_system_level(world: &World) -> Infallible {
+pub(crate) async fn occupy_priority_level(world: &World, node: &str) -> Infallible {
     /// Shorter than the API server's request timeout.
     const EACH: Duration = Duration::from_secs(55);
     const REVIEWS: &str = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
-    let user = User::node("slow-client");
+    let user = User::node(node);
     let kubeconfig = world.control_plane.kubeconfig(&user).await.unwrap();
     loop {
         let mut command = tokio::process::Command::from(Component::Kubectl.command().unwrap());
@@ -384,14 +385,17 @@ async fn occupy_system_level(world: &World) -> Infallible {
 }
 
 /// Runs `test` while `fault` goes on.
-async fn during<T>(fault: impl Future<Output = Infallible>, test: impl Future<Output = T>) -> T {
+pub(crate) async fn during<T>(
+    fault: impl Future<Output = Infallible>,
+    test: impl Future<Output = T>,
+) -> T {
     tokio::select! {
         never = fault => match never {},
         result = test => result,
     }
 }
 
-async fn kubectl(world: &World, arguments: &[&str]) {
+pub(crate) async fn kubectl(world: &World, arguments: &[&str]) {
     let arguments = [&["-n", NAMESPACE], arguments].concat();
     world.control_plane.kubectl(&arguments).await.unwrap();
 }
