@@ -117,6 +117,7 @@ impl Alone {
     const LINKS: usize = 10;
 
     /// Starts the endpoint. Its peers run on the runtime `beside`.
+    #[expect(clippy::disallowed_methods, reason = "a thread of a benchmark")]
     pub(crate) fn start(beside: &Handle) -> anyhow::Result<Self> {
         let _context = beside.enter();
         let (server, client) = settings()?;

@@ -32,6 +32,7 @@ impl Apart {
     }
 
     /// Builds the runtime on a dedicated thread, which owns it.
+    #[expect(clippy::disallowed_methods, reason = "a part of a benchmark")]
     fn of(
         thread: &str,
         build: impl FnOnce() -> io::Result<Runtime> + Send + 'static,
@@ -58,6 +59,7 @@ impl Apart {
     }
 
     /// Runs a future on this runtime. Tasks that it spawns run there too.
+    #[expect(clippy::disallowed_methods, reason = "a part of a benchmark")]
     pub(super) fn spawn<T: Send + 'static>(
         &self,
         future: impl Future<Output = T> + Send + 'static,

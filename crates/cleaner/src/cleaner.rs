@@ -203,6 +203,7 @@ async fn check_data_plane(netns_dir: PathBuf, latest: &Mutex<DataPlane>) -> Infa
 }
 
 /// Runs work that enters pods' network namespaces. A thread that stayed in one would keep it alive.
+#[expect(clippy::disallowed_methods, reason = "a failure is returned")]
 async fn on_new_thread<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> anyhow::Result<T> {

@@ -163,6 +163,7 @@ impl Standin {
         Self::open(options, Some(upstream), auth).await
     }
 
+    #[expect(clippy::disallowed_methods, reason = "a fake for tests")]
     async fn open(
         options: Options,
         upstream: Option<Upstream>,

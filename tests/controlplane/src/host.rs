@@ -164,6 +164,7 @@ impl Host {
     ///
     /// # Errors
     /// Without a namespace; the thread's result tells whether it could enter it.
+    #[expect(clippy::disallowed_methods, reason = "a thread of a test")]
     pub fn in_network<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> Result<T> + Send + 'static,

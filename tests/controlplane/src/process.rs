@@ -266,6 +266,7 @@ type SpawnRequest = (Command, Option<File>, SyncSender<io::Result<Child>>);
 /// The death signal is sent when the *thread* that forked the child ends
 /// (prctl(2), PR_SET_PDEATHSIG), and the threads of a test or of its runtime
 /// end long before the process does.
+#[expect(clippy::disallowed_methods, reason = "a thread of a test")]
 fn spawn_on_lasting_thread(command: Command, pid_namespace: Option<File>) -> io::Result<Child> {
     static SPAWNER: OnceLock<SyncSender<SpawnRequest>> = OnceLock::new();
     let spawner = SPAWNER.get_or_init(|| {

@@ -45,6 +45,7 @@ pub struct Cluster {
 ///
 /// # Errors
 /// If the cluster fails, or no thread can be started.
+#[expect(clippy::disallowed_methods, reason = "a thread of a benchmark")]
 pub fn serve(
     cluster: impl AsyncFnOnce(Teller, mpsc::Receiver<Order>) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {

@@ -234,6 +234,7 @@ struct FreezeRequest {
 }
 
 impl Freezable {
+    #[expect(clippy::disallowed_methods, reason = "a thread of a test")]
     fn start(kube: kube::Config, config: KubeClientConfig) -> Self {
         let (stop, freeze_request) = oneshot::channel();
         let (report, outcome) = oneshot::channel();

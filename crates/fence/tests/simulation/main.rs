@@ -460,6 +460,7 @@ fn simulate(seed: u64, world: World, coverage: &mut Coverage) {
 }
 
 /// Runs the seeds on two threads, so that the longer test does not leave a core idle.
+#[expect(clippy::disallowed_methods, reason = "a thread of a test")]
 fn simulate_a_thousand(world: fn(u64) -> World) -> Coverage {
     let threads = [0..500, 500..1000].map(|seeds| {
         std::thread::spawn(move || {

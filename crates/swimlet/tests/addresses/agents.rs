@@ -120,6 +120,7 @@ impl Agent<'_> {
 }
 
 /// Serves a kubelet port with a self-signed certificate for `name`, on all addresses of `host`.
+#[expect(clippy::disallowed_methods, reason = "a thread of a test")]
 pub(crate) fn kubelet(host: &Host, name: &str) {
     let issued = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
     let key = PrivatePkcs8KeyDer::from(issued.signing_key.serialize_der());

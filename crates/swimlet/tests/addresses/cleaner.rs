@@ -238,6 +238,7 @@ fn idle_connections_to_a_reused_address_stay_open() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "a thread of a test")]
 fn a_client_that_reconnects_to_the_dead_pod_is_closed_by_a_later_sweep() {
     let lab = Lab::new("netns-connecting", true);
     let mut sweeper = lab.crash();
@@ -251,6 +252,7 @@ fn a_client_that_reconnects_to_the_dead_pod_is_closed_by_a_later_sweep() {
 
 /// An operator that polls a pod relies on its own timeout, and would retry after an error.
 #[test]
+#[expect(clippy::disallowed_methods, reason = "a thread of a test")]
 fn a_direct_client_reaches_its_own_timeout_and_is_closed_without_one() {
     let lab = Lab::new("netns-timeout", true);
     let mut sweeper = lab.crash();
@@ -265,6 +267,7 @@ fn a_direct_client_reaches_its_own_timeout_and_is_closed_without_one() {
 
 /// RKE2 and Talos reach the API servers through a proxy on each node.
 #[test]
+#[expect(clippy::disallowed_methods, reason = "a thread of a test")]
 fn a_proxy_that_redials_a_dead_hosts_port_does_not_wait_for_its_own_timeout() {
     let lab = Lab::new("netns-proxy", true);
     lab.crash();

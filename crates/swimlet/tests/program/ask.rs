@@ -396,6 +396,7 @@ async fn loopback_is_no_identity() {
 
 /// A login page answers where the API server should: it is named for what it is.
 #[test]
+#[expect(clippy::disallowed_methods, reason = "a thread of a test")]
 fn an_api_server_that_answers_html_is_none() {
     let folder = TempDir::new().unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
