@@ -14,6 +14,9 @@ pub use tokio::time::Sleep;
 
 /// More threads would only wake each other: an aggregator of 5,000 nodes requests one core.
 const WORKER_THREADS_MAX: usize = 4;
+/// Tokio panics if it has no thread for a file read or a DNS lookup and cannot start one, as on a host
+/// without free PIDs. So an idle thread must outlast the pause between two of them.
+const THREAD_KEEP_ALIVE: Duration = Duration::from_hours(24);
 
 /// Builds a single-threaded runtime for a mostly idle process, in which several threads would wake
 /// each other for every packet.
@@ -21,10 +24,8 @@ const WORKER_THREADS_MAX: usize = 4;
 /// # Errors
 /// If no file descriptor is available.
 pub fn single_threaded() -> io::Result<tokio::runtime::Runtime> {
-    // Tokio panics if it has no thread for a file read and cannot start one, as on a host without
-    // free PIDs. So an idle thread must outlast the pause between two reads.
     Builder::new_current_thread()
-        .thread_keep_alive(Duration::from_hours(24))
+        .thread_keep_alive(THREAD_KEEP_ALIVE)
         .enable_all()
         .build()
 }
@@ -40,7 +41,10 @@ pub fn multi_threaded() -> io::Result<tokio::runtime::Runtime> {
     if let Some(threads) = worker_threads(cores, is_overridden) {
         builder.worker_threads(threads);
     }
-    builder.enable_all().build()
+    builder
+        .thread_keep_alive(THREAD_KEEP_ALIVE)
+        .enable_all()
+        .build()
 }
 
 /// `None` leaves the choice to Tokio, which reads its variable.
