@@ -12,7 +12,7 @@
 //!
 //! Leases are sampled one at a time: [`LOOKS_BURST`] after a start, and then one per
 //! [`LOOK_INTERVAL`]. Three aggregators together make 0.15 reads per second, whatever the cluster's
-//! size.
+//! size. Each also lists the controller managers' pods from the API server's cache every 15 s.
 
 mod controller;
 mod gauge;
@@ -27,7 +27,7 @@ pub use self::controller::{Controller, Source};
 pub use self::kubelet::{IN_TREE_REASON, Look};
 pub use self::observer::{Action, Observer};
 pub use self::report::{
-    InTree, LeaseShare, Next, RegimeReport, Rule, StatusReports, UnsafeLeases, Writes,
+    InTree, LeaseShare, Next, RegimeReport, Rule, StatusReports, UnsafeLeases, Writes, tolerates,
 };
 pub(crate) use self::task::task;
 
@@ -58,6 +58,11 @@ const TICK: Duration = Duration::from_secs(5);
 
 /// The default `nodeStatusReportFrequency`, if `nodeStatusUpdateFrequency` is not set either.
 const REPORT_FREQUENCY: Duration = Duration::from_secs(300);
+/// A kubelet's default status reports are at most 460 s apart, so after this time one is overdue.
+pub const REPORT_OVERDUE_AFTER: Duration = Duration::from_secs(480);
+/// A heartbeat request is overdue after this time. By then swimlet has marked a node whose checks
+/// fail.
+pub const ECHO_OVERDUE_AFTER: Duration = Duration::from_secs(60);
 /// Status reports at most this far apart are more frequent than the default.
 const FREQUENT_REPORTS: Duration = Duration::from_secs(60);
 /// This many frequent reports in a row indicate a setting, and not changes of the node's status.
@@ -76,6 +81,9 @@ const GRACE_PERCENT: u32 = 80;
 const REVERTED_WITHIN: Duration = Duration::from_secs(25);
 /// This many flaps of live nodes with slow Leases count as a misconfiguration.
 const FLAPS_MIN: usize = 2;
+/// For this long after a changed flag is read, a flap may still be the work of the previous
+/// controller manager: 30 s for it to stop, and [`REVERTED_WITHIN`].
+const FLAG_SETTLES_WITHIN: Duration = Duration::from_secs(55);
 /// How long a flap counts. Kubelets with 400 s Leases flapped once per 100 s under a default
 /// controller manager.
 const FLAPS_WITHIN: Duration = Duration::from_secs(900);

@@ -208,6 +208,7 @@ const CASES: &[Case] = cases! {
     }
     regime {
         the_regime_follows_the_kubelets_leases,
+        proof_checks_follow_a_changed_grace_period_in_both_directions,
         the_external_regime_is_detected_from_controller_manager_metrics,
     }
     trust {

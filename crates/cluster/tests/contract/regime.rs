@@ -2,15 +2,18 @@
 
 use std::time::Duration;
 
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::{Api, DeleteParams, PostParams};
+use serde_json::json;
 use swimlet_cluster::{Clients, Mode};
-use swimlet_standin::KubeletSpec;
+use swimlet_standin::{KubeletSpec, Verb};
 use swimlet_verdict::{Input, Regime, RegimeSeen};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 use crate::server::Server;
-use crate::support::start;
+use crate::support::{our_requests, start};
 use swimlet_fixtures::edge::{PATIENCE, Running, config};
 
 async fn observed(server: &Server) -> RegimeSeen {
@@ -42,6 +45,42 @@ pub(crate) async fn the_regime_follows_the_kubelets_leases(server: Server) {
         let seen = observed(&server).await;
         assert_eq!(seen.regime, Some(regime));
         assert!(!seen.unsafe_leases);
+    }
+}
+
+pub(crate) async fn proof_checks_follow_a_changed_grace_period_in_both_directions(server: Server) {
+    let pods = Api::<Pod>::namespaced(server.client().unwrap(), "kube-system");
+    let name = "kube-controller-manager-a";
+    let run_with = async |grace: &str| {
+        let flag = format!("--node-monitor-grace-period={grace}");
+        let pod = json!({
+            "metadata": {"name": name, "labels": {"component": "kube-controller-manager"}},
+            "spec": {"containers": [
+                {"name": "c", "image": "i", "command": ["kube-controller-manager", flag]},
+            ]},
+        });
+        let pod = serde_json::from_value(pod).unwrap();
+        pods.create(&PostParams::default(), &pod).await.unwrap();
+    };
+    run_with("3m").await;
+    let mut edge = start(&server, Mode::Observe);
+    for (suffice, next_grace) in [(false, Some("50s")), (true, Some("10m")), (false, None)] {
+        let sent = edge.next("whether Leases suffice", |input| match input {
+            Input::LeasesSuffice(sent) => Some(sent),
+            _ => None,
+        });
+        assert_eq!(sent.await, suffice);
+        let at_once = DeleteParams::default().grace_period(0);
+        pods.delete(name, &at_once).await.unwrap();
+        if let Some(grace) = next_grace {
+            run_with(grace).await;
+        }
+    }
+    let lists = our_requests(&server, "pods", "", Verb::List).into_iter();
+    let lists = Vec::from_iter(lists.filter(|list| list.query.contains("kube-controller-manager")));
+    assert!(!lists.is_empty());
+    for list in lists {
+        assert!(list.query.contains("resourceVersion=0"), "{}", list.query);
     }
 }
 

@@ -56,11 +56,18 @@ impl Controller {
         args.iter()
             .any(|arg| arg.ends_with("kube-controller-manager"))
             .then_some(())?;
-        let grace = match flag(&args, "node-monitor-grace-period") {
+        Self::of_arguments(&args)
+    }
+
+    /// Derives the settings from one controller manager's arguments; `None` if they cannot be
+    /// parsed.
+    #[must_use]
+    pub fn of_arguments(args: &[&str]) -> Option<Self> {
+        let grace = match flag(args, "node-monitor-grace-period") {
             None => GRACE_DEFAULT,
             Some(text) => go_duration(text)?,
         };
-        let external = flag(&args, "node-liveness-source") == Some("external");
+        let external = flag(args, "node-liveness-source") == Some("external");
         Some(Self {
             grace: Some(grace),
             source: Some(if external {

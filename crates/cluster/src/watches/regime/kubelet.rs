@@ -77,8 +77,9 @@ pub(super) enum ReadyChange {
     Reported {
         /// The time since its previous report, if it has no Lease and so sends no other heartbeat.
         gap: Option<Duration>,
-        /// Whether it promptly reverted the in-tree controller's Unknown, and so had been alive.
-        flapped: bool,
+        /// Set if it promptly reverted the in-tree controller's Unknown, and so had been alive: the
+        /// time since its previous report. The controller cannot have waited longer than that.
+        flapped_within: Option<Duration>,
     },
     /// The in-tree controller marked the node Unknown.
     MarkedInTree,
@@ -134,9 +135,10 @@ impl Kubelet {
         self.heartbeat = ready.heartbeat;
         self.clock = ready.heartbeat.map(|heartbeat| (heartbeat, now));
         let given_up = self.given_up.take();
+        let flapped = given_up.is_some_and(|at| now.since(at) <= REVERTED_WITHIN);
         ReadyChange::Reported {
             gap: gap.filter(|_| !reverted && self.has_no_lease()),
-            flapped: given_up.is_some_and(|at| now.since(at) <= REVERTED_WITHIN),
+            flapped_within: flapped.then(|| gap.unwrap_or(Duration::MAX)),
         }
     }
 
@@ -212,17 +214,12 @@ impl Kubelet {
         frequent.then_some(self.reports_every)
     }
 
-    /// Returns the longest gap between two heartbeats of this kubelet while it is alive: `min(1.04
-    /// × leaseDuration/4, 1.5 × nodeStatusReportFrequency + 10 s)`.
+    /// Returns the longest gap between two heartbeats of this kubelet while it is alive.
     pub(super) fn longest_gap(&self, now: Moment) -> Duration {
         let frequency = self
             .frequent_report_interval(now)
             .unwrap_or(REPORT_FREQUENCY);
-        let reports = frequency * 3 / 2 + Duration::from_secs(10);
-        self.lease.map_or(reports, |lease| {
-            let renewals = lease.duration / LEASE_RENEWALS_PER_DURATION;
-            reports.min(renewals * LEASE_JITTERED_PERCENT / 100)
-        })
+        longest_gap(self.lease.map(|lease| lease.duration), frequency)
     }
 
     /// Returns whether the kubelet wrote the current Ready condition.
@@ -233,6 +230,16 @@ impl Kubelet {
     fn has_no_lease(&self) -> bool {
         self.sampled_at.is_some() && self.lease.is_none()
     }
+}
+
+/// Returns the longest gap between two heartbeats of a live kubelet: `min(1.04 × leaseDuration/4,
+/// 1.5 × nodeStatusReportFrequency + 10 s)`.
+pub(super) fn longest_gap(lease: Option<Duration>, report_frequency: Duration) -> Duration {
+    let reports = report_frequency * 3 / 2 + Duration::from_secs(10);
+    lease.map_or(reports, |duration| {
+        let renewals = duration / LEASE_RENEWALS_PER_DURATION;
+        reports.min(renewals * LEASE_JITTERED_PERCENT / 100)
+    })
 }
 
 /// Returns the time between two timestamps in µs; `None` unless it is positive and at most a day.

@@ -11,6 +11,7 @@ use swimlet_verdict::{NodeRef, NodeSeen};
 
 use super::controller::Controller;
 use super::kubelet::{Kubelet, Look, ReadyChange};
+use super::report::is_below;
 use super::{
     FLAPS_KEPT, FLAPS_WITHIN, FOLLOW_UPS_MAX, INITIAL_DELAY, LOOK_INTERVAL, LOOKS_BURST,
     RESAMPLE_AFTER, RESAMPLE_FLAPPED_AFTER, TICK,
@@ -27,8 +28,11 @@ const SAMPLE_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Observer {
     pub(super) kubelets: BTreeMap<NodeName, Kubelet>,
     pub(super) controller: Controller,
-    /// Live nodes that the in-tree controller briefly marked Unknown.
-    pub(super) flaps: VecDeque<(Moment, NodeName)>,
+    /// The first poll with these settings.
+    pub(super) controller_since: Option<Moment>,
+    /// When the settings were last read.
+    pub(super) controller_read_at: Option<Moment>,
+    pub(super) flaps: VecDeque<Flap>,
     /// How often the controller has marked a node.
     pub(super) given_up: u64,
     /// The latest observed time from a node's last heartbeat until the controller marked it.
@@ -39,6 +43,15 @@ pub struct Observer {
     pub(super) since: Option<Moment>,
     pending: Option<(NodeRef, Moment)>,
     reads: ReadLimit,
+}
+
+/// A live node that the in-tree controller briefly marked Unknown.
+#[derive(Clone, Debug)]
+pub(super) struct Flap {
+    pub(super) at: Moment,
+    pub(super) node: NodeName,
+    /// An upper bound for the grace period that the controller applied.
+    pub(super) within: Duration,
 }
 
 /// The rate limit of Lease reads.
@@ -89,14 +102,22 @@ impl Observer {
         match kubelet.see(now, ready) {
             ReadyChange::None => {}
             ReadyChange::MarkedInTree => self.given_up += 1,
-            ReadyChange::Reported { gap, flapped } => {
+            ReadyChange::Reported {
+                gap,
+                flapped_within,
+            } => {
                 self.reports.count(now);
                 self.record_tolerated_gap(gap);
-                if flapped {
+                if let Some(within) = flapped_within {
                     if self.flaps.len() >= FLAPS_KEPT {
                         self.flaps.pop_front();
                     }
-                    self.flaps.push_back((now, name.clone()));
+                    let node = name.clone();
+                    self.flaps.push_back(Flap {
+                        at: now,
+                        node,
+                        within,
+                    });
                 }
             }
         }
@@ -112,11 +133,32 @@ impl Observer {
 
     /// Records the controller managers' settings.
     pub fn controller(&mut self, controller: Controller) {
-        self.controller = controller;
+        if controller != self.controller {
+            self.controller = controller;
+            self.controller_since = None;
+        }
+    }
+
+    /// Discards the samples that a new grace period would not tolerate, and allows a burst of
+    /// reads. Kubelets are changed before the grace period is shortened, so those samples are
+    /// probably outdated.
+    fn resample_for(&mut self, now: Moment, grace: Duration) {
+        for kubelet in self.kubelets.values_mut() {
+            if kubelet.sampled_at.is_some() && !is_below(kubelet.longest_gap(now), grace) {
+                (kubelet.sampled_at, kubelet.follow_up_at) = (None, None);
+                self.reads = ReadLimit::default();
+            }
+        }
     }
 
     /// Returns the next Lease to sample, or how long to sleep. Only one read is pending at a time.
     pub fn poll(&mut self, now: Moment) -> Action {
+        if self.controller_since.is_none() {
+            self.controller_since = Some(now);
+            if let Some(grace) = self.controller.grace {
+                self.resample_for(now, grace);
+            }
+        }
         if let Some((_, pending)) = &self.pending {
             let until = *pending + SAMPLE_TIMEOUT;
             if now < until {
@@ -193,7 +235,7 @@ impl Observer {
     /// samples, kubelets never sampled, and then old samples. `None` if no sample is due.
     fn rank(&self, now: Moment, it: &Kubelet, follow_ups_full: bool) -> Option<u8> {
         let age = it.sampled_at.map_or(Duration::MAX, |at| now.since(at));
-        let flapped = || self.recent_flaps(now).any(|name| *name == it.node.name);
+        let flapped = || self.recent_flaps(now).any(|flap| flap.node == it.node.name);
         if it.given_up.is_some_and(|at| it.sampled_at < Some(at))
             || (age >= RESAMPLE_FLAPPED_AFTER && flapped())
         {
@@ -209,12 +251,9 @@ impl Observer {
         }
     }
 
-    /// Returns the nodes that flapped recently, once per flap.
-    pub(super) fn recent_flaps(&self, now: Moment) -> impl Iterator<Item = &NodeName> {
-        self.flaps
-            .iter()
-            .filter(move |(at, _)| now.since(*at) <= FLAPS_WITHIN)
-            .map(|(_, name)| name)
+    pub(super) fn recent_flaps(&self, now: Moment) -> impl Iterator<Item = &Flap> {
+        let flaps = self.flaps.iter();
+        flaps.filter(move |flap| now.since(flap.at) <= FLAPS_WITHIN)
     }
 }
 

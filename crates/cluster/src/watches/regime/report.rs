@@ -11,11 +11,11 @@ use swimlet_verdict::constants::{
 use swimlet_verdict::{Regime, RegimeSeen};
 
 use super::controller::Source;
-use super::kubelet::Kubelet;
-use super::observer::Observer;
+use super::kubelet::{Kubelet, longest_gap};
+use super::observer::{Flap, Observer};
 use super::{
-    FLAPS_MIN, GRACE_DEFAULT_MAX, GRACE_DEFAULT_MIN, GRACE_PERCENT, RECHECK_ABSENT_AFTER,
-    REPORT_FREQUENCY, SAMPLES_MIN,
+    FLAG_SETTLES_WITHIN, FLAPS_MIN, GRACE_DEFAULT_MAX, GRACE_DEFAULT_MIN, GRACE_PERCENT,
+    RECHECK_ABSENT_AFTER, REPORT_FREQUENCY, SAMPLES_MIN,
 };
 
 /// `nodeLeaseDurationSeconds` for which the report estimates the writes of slow Leases.
@@ -29,7 +29,7 @@ pub struct RegimeReport {
     /// The regime; `None` while it is not known.
     #[serde(serialize_with = "named")]
     pub regime: Option<Regime>,
-    /// A human-readable sentence that gives the evidence for the regime.
+    /// Human-readable sentences that give the evidence for the regime, and its age.
     pub because: String,
     /// The number of Nodes observed.
     pub nodes: usize,
@@ -126,7 +126,8 @@ pub struct UnsafeLeases {
     pub mend: Vec<&'static str>,
 }
 
-/// The next safe step toward fewer heartbeat writes.
+/// The next safe step toward turning Leases off. `doctor` of 0.3.0 advises a Lease of one day on
+/// [`Next::LengthenLeases`], so the grace period of slow Leases does not suffice for that.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Next {
@@ -230,8 +231,12 @@ impl Observer {
                 .count(),
         );
         let enough = !sampled.is_empty() && sampled.len() >= wanted;
-        let (regime, because) = self.conclude(enough.then_some(tally), unsafe_leases.is_some());
-        let rule = self.rule(now, &sampled);
+        let (regime, mut because) = self.conclude(enough.then_some(tally), unsafe_leases.is_some());
+        because.push_str(&self.ages(now, &sampled));
+        let mut rule = self.rule(now, &sampled);
+        if unsafe_leases.is_some() {
+            rule.holds = Some(false);
+        }
         let mut report = RegimeReport {
             regime,
             because,
@@ -264,14 +269,14 @@ impl Observer {
 
     fn conclude(&self, tally: Option<Tally>, unsafe_leases: bool) -> (Option<Regime>, String) {
         let certain = |regime, because: &str| (Some(regime), because.to_owned());
-        if self.controller.source == Some(Source::External) {
-            let because = "Every controller manager runs with --node-liveness-source=external.";
-            return certain(Regime::External, because);
-        }
         if unsafe_leases {
             let because = "kube-controller-manager marks healthy nodes Unknown, so it expects \
                            default Leases.";
             return certain(Regime::Standard, because);
+        }
+        if self.controller.source == Some(Source::External) {
+            let because = "Every controller manager runs with --node-liveness-source=external.";
+            return certain(Regime::External, because);
         }
         let Some(tally) = tally else {
             return (None, "Too few Leases have been sampled.".to_owned());
@@ -303,6 +308,22 @@ impl Observer {
         }
     }
 
+    /// Says how old the evidence is, in sentences that each begin with a space.
+    fn ages(&self, now: Moment, sampled: &[(&Kubelet, Option<Duration>)]) -> String {
+        let age = |at| match now.since(at).as_secs() {
+            seconds @ 0..120 => format!("{seconds} s"),
+            seconds => format!("{} min", seconds.div_ceil(60)),
+        };
+        let oldest = sampled
+            .iter()
+            .filter_map(|(kubelet, _)| kubelet.sampled_at)
+            .min();
+        let samples = oldest.map(|at| format!(" Lease samples are up to {} old.", age(at)));
+        let read_at = self.controller.grace.and(self.controller_read_at);
+        let flags = read_at.map(|at| format!(" The flags were read {} ago.", age(at)));
+        samples.into_iter().chain(flags).collect()
+    }
+
     fn in_tree(&self) -> InTree {
         let seconds = |duration: Duration| duration.as_secs_f64();
         InTree {
@@ -315,29 +336,41 @@ impl Observer {
     }
 
     /// Slow Leases are unsafe if the configured grace period is too short for them, or if live
-    /// nodes that have them flap.
+    /// nodes that have them flap, whatever the flags say.
     fn unsafe_leases(
         &self,
         now: Moment,
         sampled: &[(&Kubelet, Option<Duration>)],
     ) -> Option<UnsafeLeases> {
-        if self.controller.source == Some(Source::External) {
-            return None;
-        }
-        let configured = self.controller.grace;
+        let is_external = self.controller.source == Some(Source::External);
+        let configured = is_external
+            .then_some(Duration::MAX)
+            .or(self.controller.grace);
         let too_slow = |grace: Duration| -> BTreeSet<&NodeName> {
             let slow = |it: &&Kubelet| !is_below(it.longest_gap(now), grace);
             let kubelets = sampled.iter().map(|(kubelet, _)| *kubelet);
             kubelets.filter(slow).map(|it| &it.node.name).collect()
         };
+        let slower_than_default = too_slow(GRACE_DEFAULT_MIN);
         let slow = too_slow(configured.unwrap_or(GRACE_DEFAULT_MIN));
-        let flaps = self.recent_flaps(now);
-        let flaps = flaps.filter(|name| slow.contains(name)).count();
+        // A node that really failed for the whole grace period does not refute the flags.
+        let refutes_flags = |flap: &Flap| {
+            let settled = self.controller_since.map(|at| at + FLAG_SETTLES_WITHIN);
+            settled.is_some_and(|at| flap.at > at)
+                && Some(flap.within) < configured
+                && slower_than_default.contains(&flap.node)
+        };
+        let counts = |flap: &&Flap| slow.contains(&flap.node) || refutes_flags(flap);
+        let flaps = self.recent_flaps(now).filter(counts).count();
         // A node without a Lease may be virtual and report at any rate, so only its flaps count.
         let mut leased = sampled.iter().filter(|(_, lease)| lease.is_some());
         let known = configured.is_some() && leased.any(|(it, _)| slow.contains(&it.node.name));
         (known || flaps >= FLAPS_MIN).then(|| UnsafeLeases {
-            kubelets: slow.len(),
+            kubelets: if slow.is_empty() {
+                slower_than_default.len()
+            } else {
+                slow.len()
+            },
             flaps,
             mend: self.fix_steps(),
         })
@@ -402,7 +435,6 @@ impl Observer {
     /// Longer Leases are advised only if every controller manager's grace period was read, and
     /// never on a managed control plane.
     fn next_step(&self, report: &RegimeReport, tally: Tally) -> Next {
-        let default_reports = REPORT_FREQUENCY * 3 / 2 + Duration::from_secs(10);
         if report.unsafe_leases.is_some() {
             Next::Mend
         } else if report.regime.is_none() {
@@ -412,7 +444,7 @@ impl Observer {
         } else if !report.in_tree.control_plane_visible {
             Next::StayAtStandard
         } else if let Some(grace) = self.controller.grace {
-            if is_below(default_reports, grace) {
+            if tolerates(grace, None) {
                 Next::LengthenLeases
             } else {
                 Next::RaiseGrace
@@ -455,8 +487,15 @@ fn shares(sampled: &[(&Kubelet, Option<Duration>)]) -> Vec<LeaseShare> {
 }
 
 /// Returns whether a heartbeat gap is safely below the grace period.
-fn is_below(gap: Duration, grace: Duration) -> bool {
-    gap <= grace * GRACE_PERCENT / 100
+pub(super) fn is_below(gap: Duration, grace: Duration) -> bool {
+    gap <= grace / 100 * GRACE_PERCENT
+}
+
+/// Returns whether a grace period safely covers the heartbeats of a kubelet that has default status
+/// reports, and a Lease of this duration or none.
+#[must_use]
+pub fn tolerates(grace: Duration, lease: Option<Duration>) -> bool {
+    is_below(longest_gap(lease, REPORT_FREQUENCY), grace)
 }
 
 /// Returns the renewals per second of one Lease: one per quarter of its duration, plus a mean

@@ -23,10 +23,10 @@ use crate::watches::store::Change;
 
 /// The timeout for one read.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// How often the controller managers' flags are read. They change only with a restart.
-const CONTROLLER_EVERY: Duration = Duration::from_secs(600);
-/// More controller managers than any control plane has.
-const CONTROLLERS_MAX: u32 = 16;
+/// How often the controller managers' flags are read. Proof checks start and stop with them.
+const FLAGS_EVERY: Duration = Duration::from_secs(15);
+/// How often their metrics, which take megabytes, are read while the flags stay the same.
+const METRICS_EVERY: Duration = Duration::from_secs(600);
 /// The namespace and label of kubeadm's controller manager pods.
 const CONTROLLER_NAMESPACE: &str = "kube-system";
 const CONTROLLER_LABEL: &str = "component=kube-controller-manager";
@@ -37,6 +37,16 @@ struct RegimeTask {
     observer: Arc<Mutex<Observer>>,
     clock: Clock,
     report: watch::Sender<Arc<RegimeReport>>,
+}
+
+/// The controller managers' flags, and when they and the metrics are next read.
+#[derive(Default)]
+struct Flags {
+    current: Controller,
+    /// Whether the last list showed no flags.
+    were_missing: bool,
+    due: Moment,
+    metrics_due: Moment,
 }
 
 /// What the judge was last sent; at first, what it assumes.
@@ -73,17 +83,14 @@ impl RegimeTask {
     async fn run(self) {
         let leases: Api<Lease> =
             Api::namespaced(self.context.clients.main.clone(), NODE_LEASE_NAMESPACE);
-        let mut controller_due = Moment::ORIGIN;
+        let mut flags = Flags::default();
         let mut sent = Sent {
             regime: RegimeSeen::default(),
             leases_suffice: true,
         };
         loop {
-            let now = self.clock.now();
-            if now >= controller_due {
-                controller_due = now + CONTROLLER_EVERY;
-                let controller = self.read_controller().await;
-                lock(&self.observer).controller(controller);
+            if self.clock.now() >= flags.due {
+                self.read_controller(&mut flags).await;
             }
             let next = lock(&self.observer).poll(self.clock.now());
             match next {
@@ -99,7 +106,7 @@ impl RegimeTask {
                     if self.publish(&mut sent).await.is_err() {
                         return;
                     }
-                    tokio::time::sleep_until(self.clock.instant(until)).await;
+                    tokio::time::sleep_until(self.clock.instant(until.min(flags.due))).await;
                 }
             }
         }
@@ -142,24 +149,36 @@ impl RegimeTask {
         Ok(())
     }
 
-    /// Reads the controller managers' settings. A failure only leaves them unknown: many control
-    /// planes have no such pods, and observe mode may lack the permission.
-    async fn read_controller(&self) -> Controller {
+    /// Reads the controller managers' settings. They may stay unknown: many control planes have no
+    /// such pods, and observe mode may lack the permission.
+    async fn read_controller(&self, flags: &mut Flags) {
+        let now = self.clock.now();
+        flags.due = now + FLAGS_EVERY;
         let pods: Api<Pod> =
             Api::namespaced(self.context.clients.main.clone(), CONTROLLER_NAMESPACE);
-        let params = ListParams::default()
-            .labels(CONTROLLER_LABEL)
-            .limit(CONTROLLERS_MAX);
-        let by_flags = match fault::timed(TIMEOUT, pods.list(&params)).await {
-            Ok(pods) => Controller::of(&pods.items),
-            Err(fault) => {
-                tracing::debug!("cannot read the kube-controller-manager pods: {fault}");
-                Controller::default()
+        // The watch cache serves this. etcd would have to return every pod of the namespace.
+        let params = ListParams::default().labels(CONTROLLER_LABEL).match_any();
+        let before = flags.current;
+        match fault::timed(TIMEOUT, pods.list(&params)).await {
+            Ok(pods) => {
+                let read = Controller::of(&pods.items);
+                // A static pod is briefly missing while it is replaced.
+                if read.grace.is_some() || flags.were_missing {
+                    flags.current = read;
+                    lock(&self.observer).controller_read_at = Some(now);
+                }
+                flags.were_missing = read.grace.is_none();
             }
-        };
-        Controller {
-            source: gauge::read(&self.context.clients.controllers, by_flags.source).await,
-            ..by_flags
+            // The last flags stay, so that an API outage does not stop the proof checks.
+            Err(fault) => tracing::debug!("cannot read the kube-controller-manager pods: {fault}"),
+        }
+        if flags.current != before || now >= flags.metrics_due {
+            flags.metrics_due = now + METRICS_EVERY;
+            let source = gauge::read(&self.context.clients.controllers, flags.current.source).await;
+            lock(&self.observer).controller(Controller {
+                source,
+                ..flags.current
+            });
         }
     }
 }

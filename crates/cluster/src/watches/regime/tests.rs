@@ -454,3 +454,117 @@ fn a_configured_grace_period_that_is_too_short_is_reported_before_any_flap() {
     assert_eq!(report.rule.holds, Some(false));
     assert_eq!(report.unsafe_leases.unwrap().kubelets, 1);
 }
+
+impl ClusterSim {
+    /// Sets the flag that the observer reads, but not the grace period that the controller applies.
+    fn show_flag(&mut self, grace: u64) {
+        self.observer.controller(Controller {
+            grace: Some(secs(grace)),
+            source: Some(Source::Kubelet),
+        });
+    }
+
+    /// Restarts every kubelet with this Lease, which it renews at once.
+    fn set_leases(&mut self, lease: u64) {
+        for kubelet in &mut self.kubelets {
+            (kubelet.lease, kubelet.renewed) = (Some(lease), Some(self.now));
+        }
+    }
+
+    fn run_safely(&mut self, seconds: u64) {
+        for _ in 0..seconds {
+            self.step();
+            let report = self.report();
+            assert_eq!(report.unsafe_leases, None, "{report:?}");
+            assert_ne!(report.rule.holds, Some(false), "{report:?}");
+        }
+    }
+}
+
+/// The flag is read at once, while the samples still show the Leases of the previous stage.
+#[test]
+fn no_step_through_both_stages_and_back_is_reported_as_unsafe() {
+    for nodes in [4, 100] {
+        let mut sim = ClusterSim::of(vec![Some(40); nodes], 50);
+        let steps = [(40, 180), (200, 180), (200, 600), (86_400, 600)];
+        for (lease, grace) in steps {
+            sim.set_leases(lease);
+            sim.grace = grace;
+            sim.show_flag(grace);
+            sim.run_safely(700);
+        }
+        for (lease, grace, regime) in [(200, 180, Regime::Relaxed), (40, 50, Regime::Standard)] {
+            sim.set_leases(lease);
+            sim.run_safely(5);
+            sim.grace = grace;
+            sim.show_flag(grace);
+            sim.run_safely(5);
+            assert_eq!(sim.report().regime, Some(regime), "{nodes} nodes");
+            sim.run_safely(700);
+        }
+        assert_eq!(sim.report().in_tree.given_up, 0);
+    }
+}
+
+#[test]
+fn a_grace_period_that_is_shortened_too_early_is_reported_at_once() {
+    let mut sim = ClusterSim::of([Some(86_400); 100], 600);
+    sim.show_flag(600);
+    sim.run_safely(700);
+    sim.show_flag(180);
+    sim.step();
+    assert!(sim.report().unsafe_leases.is_some());
+}
+
+/// An upgrade drops the flag, and the controller manager's pod still shows it.
+#[test]
+fn flaps_outrank_a_flag_that_was_read_earlier_but_not_a_later_one() {
+    for (lease, flag, source) in [
+        (86_400, 600, Source::Kubelet),
+        (200, 180, Source::Kubelet),
+        (86_400, 600, Source::External),
+    ] {
+        let mut sim = ClusterSim::of([Some(lease); 6], 600);
+        sim.observer.controller(Controller {
+            grace: Some(secs(flag)),
+            source: Some(source),
+        });
+        sim.run_safely(700);
+        sim.grace = 40;
+        sim.run(120);
+        let report = sim.report();
+        assert!(report.unsafe_leases.is_some(), "{report:?}");
+        assert_eq!(report.rule.holds, Some(false));
+
+        sim.grace = 900;
+        sim.show_flag(900);
+        sim.run_safely(120);
+    }
+}
+
+#[test]
+fn nodes_that_fail_for_the_whole_grace_period_do_not_refute_the_flag() {
+    let mut sim = ClusterSim::of([Some(200); 6], 180);
+    sim.show_flag(180);
+    sim.run_safely(700);
+    for index in 0..3 {
+        sim.kubelets[index].alive = false;
+        while sim.kubelets[index].status == ReadyStatus::True {
+            sim.step();
+        }
+        sim.kubelets[index].alive = true;
+        sim.run_safely(20);
+    }
+    assert_eq!(sim.observer.flaps.len(), 3);
+}
+
+#[test]
+fn the_evidence_states_its_age() {
+    let mut sim = ClusterSim::of([Some(86_400); 3], 600);
+    sim.show_flag(600);
+    sim.run(290);
+    sim.observer.controller_read_at = Some(sim.now.before(secs(7)));
+    let because = sim.report().because;
+    let ages = "40 s. Lease samples are up to 5 min old. The flags were read 7 s ago.";
+    assert!(because.ends_with(ages), "{because}");
+}
