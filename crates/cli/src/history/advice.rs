@@ -36,7 +36,15 @@ pub(crate) enum Action {
 impl Advice {
     pub(crate) fn new(record: &History, status: Option<&v1::Status>) -> Self {
         let week = last_week(record);
-        let (action, text) = if week.live > 0 {
+        let flaps = status.and_then(|status| status.regime.unsafe_flaps);
+        let (action, text) = if let Some(flaps) = flaps {
+            let text = format!(
+                "Healthy nodes flap or will flap ({} recently), because their Leases are too slow \
+                 for the grace period. Run `swimlet doctor` for the fix",
+                count(flaps, "flap")
+            );
+            (Action::Investigate, text)
+        } else if week.live > 0 {
             let text = format!(
                 "swimlet took {} for dead. Check the network, and `heartbeat requests` in doctor",
                 count(week.live, "live node")

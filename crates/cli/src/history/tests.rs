@@ -187,3 +187,15 @@ fn an_odd_incident_stays_one_line_of_text() {
         "{page}"
     );
 }
+
+#[test]
+fn flaps_outrank_all_other_advice() {
+    let status = json!({ "mode": "enforce", "regime": { "unsafe_flaps": 28, "grace_s": 600.0 } });
+    let record = record(7, &[incident(1, "brief", 9)]);
+    let Advice { action, text } = Advice::new(&record, Some(&from_value(status).unwrap()));
+    assert_eq!(action, Action::Investigate);
+    assert!(
+        text.contains("28 flaps") && text.contains("doctor"),
+        "{text}"
+    );
+}
