@@ -120,7 +120,11 @@ rules:
     resources: [clusterrolebindings, rolebindings]
     resourceNames: [swimlet-aggregator]
     verbs: [get]
-  # `doctor` checks that nodes which need their Lease have one.
+  # `doctor` compares the nodes' Leases with the grace period, and with what a kubeadm upgrade would set.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [list]
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [kubeadm-config, kubelet-config]
+    verbs: [get]

@@ -365,7 +365,7 @@ fn regime(page: &mut Page, seen: &v1::RegimeStatus) {
 }
 
 /// Returns the Lease writes per second that longer Leases save.
-pub(super) fn saved(seen: &v1::RegimeStatus) -> f64 {
+fn saved(seen: &v1::RegimeStatus) -> f64 {
     (seen.leases_standard_per_s - seen.leases_per_s).max(0.0)
 }
 

@@ -7,7 +7,9 @@ mod brief_outages;
 mod cleaners;
 mod cpu;
 mod fencing;
+mod heartbeats;
 mod history;
+mod kubeadm;
 mod leader;
 mod leases;
 mod network;
@@ -15,6 +17,7 @@ mod pod_network;
 mod pods;
 mod policies;
 mod proof;
+mod regime;
 mod reverts;
 mod rollouts;
 mod settings;
@@ -26,7 +29,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 
-use self::writes::{holds, lease_settings, pause_and_breakers};
+use self::heartbeats::Heartbeats;
+use self::writes::{holds, pause_and_breakers};
 use super::super::down::{is_cut_off, is_down};
 use super::super::status::GRANT_HINT;
 use super::super::text::{age, as_u64, count};
@@ -83,6 +87,7 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
         ));
         return checks;
     };
+    let heartbeats = Heartbeats::new(facts, status);
     checks.extend([
         aggregator_permissions(status),
         versions(facts),
@@ -94,7 +99,7 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
         pause_and_breakers(facts, status),
         holds(facts),
         history::profile(facts, status),
-        lease_settings(facts, status),
+        regime::check(facts, status, &heartbeats),
     ]);
     checks.extend(history::storage(facts));
     checks.extend(policies::policies(status));
@@ -108,7 +113,9 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
     };
     let may_enforce = checks.iter().all(allows_enforce);
     // Enforce mode does not depend on these checks, so they do not delay it.
-    checks.push(leases::heartbeat_requests(facts, status));
+    checks.extend(kubeadm::check(facts, &heartbeats));
+    checks.extend(heartbeats::overdue(facts, &heartbeats));
+    checks.push(leases::heartbeat_requests(facts, status, &heartbeats));
     checks.extend(admission::checks(facts));
     checks.extend(node_webhooks::check(&facts.node_webhooks, &facts.namespace));
     checks.extend(proof::checks(facts, status));

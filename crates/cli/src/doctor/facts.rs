@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures::future::OptionFuture;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -23,7 +22,7 @@ use super::admission::Admission;
 use super::brief_outages::BriefOutages;
 use super::cleaners::Cleaners;
 use super::fencing::{FencingFacts, is_fencers};
-use super::node_leases;
+use super::node_leases::{FieldManager, LeaseFacts, written_by_kubelet};
 use super::rollouts::{self, BlockedRollout};
 use super::workloads::{Workloads, last_seen};
 use crate::down::Down;
@@ -100,8 +99,7 @@ pub(super) struct Facts {
     pub(super) admission: Option<Result<Admission, Fault>>,
     /// The webhooks that see swimlet's marks; empty if they cannot be listed.
     pub(super) node_webhooks: Vec<String>,
-    /// The nodes that have the default Lease; `None` if no node depends on it.
-    pub(super) default_leases: Option<Result<BTreeSet<String>, Fault>>,
+    pub(super) leases: LeaseFacts,
 }
 
 /// The fields of a Node that the checks use.
@@ -121,6 +119,8 @@ pub(super) struct NodeFacts {
     pub(super) has_stale_drain: bool,
     /// `lastHeartbeatTime` of its Ready condition, by the node's clock.
     pub(super) heartbeat: Option<Timestamp>,
+    /// When its kubelet last reported, by the API server's clock, where that has recorded it.
+    pub(super) reported_at: Option<Timestamp>,
 }
 
 impl Facts {
@@ -132,7 +132,8 @@ impl Facts {
             sleep(LEASE_RECHECK_DELAY).await;
             cluster.call(leases.get(&cluster.lease)).await
         };
-        let (discovered, admission, fencing, later, nodes, agents, workloads) = tokio::join!(
+        let (node_leases, discovered, admission, fencing, later, nodes, agents, workloads) = tokio::join!(
+            LeaseFacts::gather(cluster),
             discover(cluster),
             Admission::gather(cluster),
             FencingFacts::gather(cluster),
@@ -170,7 +171,7 @@ impl Facts {
             reverts: discovery.query_all(cluster, "reverts").await,
             cleaners: Cleaners::gather(cluster, &discovery).await,
             endpoints: super::endpoints::gather(cluster, &discovery).await,
-            default_leases: default_leases(cluster, &discovery).await,
+            leases: node_leases,
             warnings: match discovery.best() {
                 Some(_) => Vec::new(),
                 None => warnings(cluster).await,
@@ -233,15 +234,6 @@ async fn discover(
         live.ok().map(Down::from),
         brief_outages,
     )
-}
-
-async fn default_leases(
-    cluster: &Cluster,
-    discovery: &Discovery,
-) -> Option<Result<BTreeSet<String>, Fault>> {
-    let proof = discovery.best()?.proof.as_ref()?;
-    let nodes = (proof.keep_lease > 0).then(|| node_leases::with_default_lease(cluster));
-    OptionFuture::from(nodes).await
 }
 
 async fn pods_pending(
@@ -334,6 +326,7 @@ struct NodeSpec {
 }
 
 #[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
 struct Metadata {
     name: String,
     #[serde(default)]
@@ -342,6 +335,8 @@ struct Metadata {
     labels: BTreeMap<String, String>,
     #[serde(default)]
     annotations: BTreeMap<String, String>,
+    #[serde(default)]
+    managed_fields: Vec<FieldManager>,
 }
 
 #[derive(Default, Deserialize)]
@@ -383,6 +378,7 @@ impl From<NodeObject> for NodeFacts {
             unknown: ready.is_some_and(|ready| ready.status == "Unknown"),
             fenced: node.spec.taints.iter().any(is_fencers),
             heartbeat: ready.and_then(|ready| ready.last_heartbeat_time.as_ref().map(|at| at.0)),
+            reported_at: written_by_kubelet(&node.metadata.managed_fields),
             zone: node.metadata.labels.remove(ZONE_LABEL).unwrap_or_default(),
             name: node.metadata.name,
             uid: node.metadata.uid,

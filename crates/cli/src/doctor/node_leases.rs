@@ -1,35 +1,208 @@
-//! Finds the nodes whose kubelets renew a Lease at the default rate.
+//! Reads the nodes' Leases, the controller managers' flags, and what kubeadm would make of both.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 use jiff::Timestamp;
-use k8s_openapi::api::coordination::v1::Lease;
-use kube::ResourceExt;
-use swimlet_cluster::Fault;
+use k8s_openapi::api::coordination::v1::LeaseSpec;
+use k8s_openapi::api::core::v1::{ConfigMap, Pod};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::api::{Api, ListParams};
+use serde::Deserialize;
+use serde_json::Value;
+use swimlet_cluster::regime::Controller;
+use swimlet_cluster::{Fault, readable_time};
 use swimlet_verdict::constants::LEASE_DURATION_DEFAULT;
 
 use crate::cluster::Cluster;
 use crate::pages;
 
-/// Returns the names of those nodes.
-pub(super) async fn with_default_lease(cluster: &Cluster) -> Result<BTreeSet<String>, Fault> {
-    let path = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
-    // All pages show the state at the time of the first.
-    let now = cluster.now();
-    let mut nodes = BTreeSet::new();
-    let add = |lease: Lease| nodes.extend(is_default(&lease, now).then(|| lease.name_any()));
-    pages::each(cluster, path, None, add).await?;
-    Ok(nodes)
+const SYSTEM_NAMESPACE: &str = "kube-system";
+const GRACE_FLAG: &str = "node-monitor-grace-period";
+/// Allows for a renewal that is slow, and for the precision of the clocks.
+const RENEWAL_MARGIN: Duration = Duration::from_secs(10);
+
+/// The heartbeat settings as they are now.
+#[derive(Debug, Default)]
+pub(super) struct LeaseFacts {
+    /// The API server's time before the Leases and the Nodes were listed, so that a long list makes
+    /// no heartbeat look late.
+    pub(super) read_at: Timestamp,
+    /// The Leases by the name of their Node.
+    pub(super) by_node: BTreeMap<String, NodeLease>,
+    /// Why they cannot be listed.
+    pub(super) error: Option<String>,
+    /// `None` if the controller managers' pods cannot be listed.
+    pub(super) controller: Option<Controller>,
+    /// `None` if kubeadm does not manage the cluster.
+    pub(super) kubeadm: Option<Result<Kubeadm, String>>,
 }
 
-/// The duration alone does not tell: a kubelet that has switched to slow Leases can leave its old
-/// Lease unchanged for hours.
-fn is_default(lease: &Lease, now: Timestamp) -> bool {
-    let is_short = |seconds: i64| seconds.unsigned_abs() <= LEASE_DURATION_DEFAULT.as_secs();
-    lease.spec.as_ref().is_some_and(|spec| {
-        let duration = spec.lease_duration_seconds.map(i64::from);
-        let age = spec.renew_time.as_ref();
-        let age = age.map(|at| now.duration_since(at.0).as_secs());
-        duration.is_some_and(is_short) && age.is_some_and(is_short)
-    })
+#[derive(Clone, Copy, Debug)]
+pub(super) struct NodeLease {
+    pub(super) duration: Duration,
+    /// `renewTime`, by the node's clock.
+    pub(super) renew_time: Timestamp,
+    /// The same by the API server's clock, where it has recorded that.
+    pub(super) written_at: Timestamp,
+}
+
+/// The settings that `kubeadm upgrade` writes to the nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Kubeadm {
+    pub(super) grace: Duration,
+    pub(super) lease: Duration,
+}
+
+/// An entry of `metadata.managedFields`.
+#[derive(Deserialize)]
+pub(super) struct FieldManager {
+    #[serde(default)]
+    manager: String,
+    #[serde(default, deserialize_with = "readable_time")]
+    time: Option<Time>,
+}
+
+#[derive(Deserialize)]
+struct LeaseObject {
+    metadata: Metadata,
+    #[serde(default)]
+    spec: LeaseSpec,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Metadata {
+    name: String,
+    #[serde(default)]
+    managed_fields: Vec<FieldManager>,
+}
+
+impl LeaseFacts {
+    pub(super) async fn gather(cluster: &Cluster) -> Self {
+        let read_at = cluster.now();
+        let pods = Api::<Pod>::namespaced(cluster.client.clone(), SYSTEM_NAMESPACE);
+        let managers = ListParams::default().labels("component=kube-controller-manager");
+        let (leases, pods, kubeadm) = tokio::join!(
+            leases(cluster),
+            cluster.call(pods.list(&managers)),
+            Kubeadm::read(cluster),
+        );
+        Self {
+            read_at,
+            error: leases.as_ref().err().map(ToString::to_string),
+            by_node: leases.unwrap_or_default(),
+            controller: pods.ok().map(|pods| Controller::of(&pods.items)),
+            kubeadm: kubeadm.transpose(),
+        }
+    }
+
+    /// The time since `at`, or zero if that is later than the lists.
+    pub(super) fn age(&self, at: Timestamp) -> Duration {
+        self.read_at
+            .duration_since(at)
+            .try_into()
+            .unwrap_or_default()
+    }
+
+    /// Whether the node's kubelet renews a Lease at the default rate. The duration alone does not
+    /// tell: a kubelet that has switched to slow Leases can leave its old Lease unchanged for hours.
+    pub(super) fn is_default(&self, node: &str) -> bool {
+        self.by_node.get(node).is_some_and(|lease| {
+            lease.duration <= LEASE_DURATION_DEFAULT
+                && self.age(lease.written_at) <= lease.overdue_after()
+        })
+    }
+}
+
+impl NodeLease {
+    /// The time in which a kubelet renews twice.
+    pub(super) fn overdue_after(&self) -> Duration {
+        self.duration / 2 + RENEWAL_MARGIN
+    }
+}
+
+/// When the kubelet last wrote the object, by the API server's clock. The node's own may be wrong.
+pub(super) fn written_by_kubelet(managers: &[FieldManager]) -> Option<Timestamp> {
+    let kubelet = managers.iter().filter(|entry| entry.manager == "kubelet");
+    kubelet
+        .filter_map(|entry| Some(entry.time.as_ref()?.0))
+        .max()
+}
+
+async fn leases(cluster: &Cluster) -> Result<BTreeMap<String, NodeLease>, Fault> {
+    let path = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
+    let mut leases = BTreeMap::new();
+    let add = |LeaseObject { metadata, spec }| {
+        let Some(renew_time) = spec.renew_time.map(|time| time.0) else {
+            return;
+        };
+        let seconds = spec.lease_duration_seconds;
+        let seconds = seconds.and_then(|seconds| u64::try_from(seconds).ok());
+        let lease = NodeLease {
+            duration: seconds.map_or(LEASE_DURATION_DEFAULT, Duration::from_secs),
+            renew_time,
+            written_at: written_by_kubelet(&metadata.managed_fields).unwrap_or(renew_time),
+        };
+        leases.insert(metadata.name, lease);
+    };
+    pages::each(cluster, path, None, add).await?;
+    Ok(leases)
+}
+
+impl Kubeadm {
+    async fn read(cluster: &Cluster) -> Result<Option<Self>, String> {
+        let (control_plane, kubelet) = tokio::try_join!(
+            document(cluster, "kubeadm-config", "ClusterConfiguration"),
+            document(cluster, "kubelet-config", "kubelet"),
+        )?;
+        let Some((control_plane, kubelet)) = control_plane.zip(kubelet) else {
+            return Ok(None);
+        };
+        let lease = match &kubelet["nodeLeaseDurationSeconds"] {
+            Value::Null => Some(0),
+            seconds => seconds.as_u64(),
+        };
+        let lease = match lease.ok_or("kubelet-config has an invalid nodeLeaseDurationSeconds")? {
+            0 => LEASE_DURATION_DEFAULT,
+            seconds => Duration::from_secs(seconds),
+        };
+        let grace = grace_period(&control_plane["controllerManager"]["extraArgs"]);
+        let grace = grace.ok_or("kubeadm-config has an invalid node-monitor-grace-period")?;
+        Ok(Some(Self { grace, lease }))
+    }
+}
+
+/// `extraArgs` is a list since kubeadm's API v1beta4, and a map before. The last entry wins.
+fn grace_period(extra_args: &Value) -> Option<Duration> {
+    let value = match extra_args {
+        Value::Array(arguments) => {
+            let argument = arguments.iter().rfind(|entry| entry["name"] == GRACE_FLAG);
+            argument.map(|entry| &entry["value"])
+        }
+        arguments => arguments.get(GRACE_FLAG),
+    };
+    let controller = match value {
+        Some(value) => Controller::of_arguments(&[&format!("--{GRACE_FLAG}={}", value.as_str()?)]),
+        None => Controller::of_arguments(&[]),
+    };
+    controller?.grace
+}
+
+/// Reads the YAML document under `key`; `None` if the ConfigMap does not exist.
+async fn document(cluster: &Cluster, name: &str, key: &str) -> Result<Option<Value>, String> {
+    let maps = Api::<ConfigMap>::namespaced(cluster.client.clone(), SYSTEM_NAMESPACE);
+    let unread = |why: String| format!("cannot read the ConfigMap {name}: {why}");
+    let data = match cluster.call(maps.get(name)).await {
+        Ok(map) => map.data.unwrap_or_default(),
+        Err(Fault::NotFound) => return Ok(None),
+        Err(fault) => return Err(unread(fault.to_string())),
+    };
+    let text = data
+        .get(key)
+        .ok_or_else(|| unread(format!("it has no key {key}")))?;
+    let document = serde_saphyr::from_str(text);
+    document
+        .map(Some)
+        .map_err(|_| unread(format!("{key} is not valid YAML")))
 }

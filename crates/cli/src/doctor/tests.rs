@@ -22,6 +22,7 @@ mod endpoints;
 mod fencing;
 mod history;
 mod kueue;
+mod leases;
 mod network;
 mod pod_network;
 mod proof;
@@ -47,6 +48,7 @@ fn node(index: usize) -> NodeFacts {
         fenced: false,
         has_stale_drain: false,
         heartbeat: Some(now() - SignedDuration::from_secs(60)),
+        reported_at: None,
     }
 }
 
@@ -121,6 +123,7 @@ fn healthy() -> Facts {
             .collect(),
         ..v1::Verdicts::default()
     });
+    leases::configure(&mut facts, &[Some(40); 6], 50);
     facts
 }
 
@@ -510,30 +513,6 @@ fn an_old_api_server_is_a_warning() {
     );
 }
 
-/// Scenario 35, and kubelets that report their status too often.
-#[test]
-fn unsafe_lease_settings_are_reported_with_the_order_of_their_fix() {
-    finds(
-        "regime",
-        Health::Failed,
-        &["first; then: second", "2 flaps"],
-        |facts| {
-            let regime = &mut status(facts, 0).regime;
-            regime.unsafe_flaps = Some(2);
-            regime.mend = vec!["first".to_owned(), "second".to_owned()];
-        },
-    );
-    finds("regime", Health::Warning, &["4 kubelets report"], |facts| {
-        status(facts, 0).regime.eager_kubelets = 4;
-    });
-    finds("regime", Health::Warning, &["460 s", "50 s"], |facts| {
-        let regime = &mut status(facts, 0).regime;
-        regime.regime = Some("relaxed".to_owned());
-        regime.holds = Some(false);
-        (regime.pause_s, regime.grace_s) = (Some(460.0), Some(50.0));
-    });
-}
-
 fn requests(status: &mut v1::Status) -> &mut v1::HeartbeatRequests {
     status.heartbeat_requests.as_mut().unwrap()
 }
@@ -562,15 +541,11 @@ const REQUEST_FAULTS: [(Change, &str, Health); 5] = [
     ),
 ];
 
-/// Returns one check's result for a regime, its next step and its grace period.
-fn check_in(name: &str, (regime, next, grace): (&str, &str, f64), change: Change) -> Check {
+/// Returns one check's result for a Lease duration and a grace period.
+fn check_in(name: &str, (lease, grace): (u64, u64), change: Change) -> Check {
     let mut facts = healthy();
-    let leader = status(&mut facts, 0);
-    leader.regime.regime = Some(regime.to_owned());
-    leader.regime.next = next.to_owned();
-    leader.regime.grace_s = Some(grace);
-    leader.regime.renewing_kubelets = 6;
-    change(leader);
+    leases::configure(&mut facts, &[Some(lease); 6], grace);
+    change(status(&mut facts, 0));
     let mut checks = checks::all(&facts).into_iter();
     checks.find(|check| check.name == name).unwrap()
 }
@@ -594,24 +569,24 @@ fn broken_heartbeat_requests_are_reported_and_no_data_does_not_pass() {
 #[test]
 fn the_longer_detection_time_is_stated_only_where_a_kubelet_cannot_be_asked() {
     for (change, words, _) in REQUEST_FAULTS {
-        let reason = check_in("heartbeat requests", ("standard", "done", 50.0), change).reason;
+        let reason = check_in("heartbeat requests", (40, 50), change).reason;
         let stated = ["15 s", "60 s", "50 s"].map(|time| reason.contains(time));
         assert_eq!(stated, [words != "did not answer"; 3], "{reason}");
     }
 }
 
 #[test]
-fn leases_off_is_advised_step_by_step_and_only_if_every_kubelet_can_be_asked() {
+fn fewer_leases_are_advised_only_if_every_kubelet_can_be_asked() {
     let unready: [Change; 3] = [
         |it| it.mode = "observe".to_owned(),
         |it| it.heartbeat_requests = None,
         |it| requests(it).askable = 0,
     ];
     for (regime, step) in [
-        (("standard", "raise-grace", 50.0), "grace-period=10m"),
-        (("standard", "lengthen-leases", 600.0), "86400"),
-        (("relaxed", "done", 90.0), "grace-period=10m"),
-        (("relaxed", "done", 600.0), "86400"),
+        ((40, 50), "grace-period=3m"),
+        ((40, 180), "Seconds: 200"),
+        ((48, 90), "grace-period=3m"),
+        ((200, 600), "Seconds: 86400"),
     ] {
         let next = |change| check_in("regime", regime, change).next.unwrap();
         assert!(next(|_| ()).contains(step), "{regime:?}");
@@ -623,11 +598,6 @@ fn leases_off_is_advised_step_by_step_and_only_if_every_kubelet_can_be_asked() {
             assert!(next(change).starts_with("do not reduce"), "{regime:?}");
         }
     }
-    let off: Change = |it| it.regime.renewing_kubelets = 0;
-    assert_eq!(
-        check_in("regime", ("relaxed", "done", 600.0), off).next,
-        None
-    );
 }
 
 #[test]
@@ -643,8 +613,7 @@ fn old_kubelets_may_turn_leases_off_if_their_nodes_can_be_asked() {
         let leader = status(&mut facts, 0);
         (requests(leader).askable, requests(leader).unsupported) = (0, 6);
         leader.settings["node-requests"]["value"] = "true".into();
-        leader.regime.regime = Some("standard".to_owned());
-        leader.regime.next = "lengthen-leases".to_owned();
+        leases::configure(&mut facts, &[Some(200); 6], 600);
         let checks = checks::all(&facts);
         let find = |name| checks.iter().find(|check| check.name == name);
         let next = find("regime").unwrap().next.as_ref().unwrap();
@@ -656,7 +625,7 @@ fn old_kubelets_may_turn_leases_off_if_their_nodes_can_be_asked() {
 /// The rollback changes the kubelets first, and then the controller managers.
 #[test]
 fn slow_leases_without_working_requests_get_rollback_advice() {
-    let check = |change| check_in("heartbeat requests", ("relaxed", "done", 600.0), change);
+    let check = |change| check_in("heartbeat requests", (200, 180), change);
     assert_eq!(check(|_| ()).health, Health::Ok);
     let observes: Change = |it| it.mode = "observe".to_owned();
     let observes = (observes, "observe", Health::Failed);
@@ -680,7 +649,7 @@ fn a_cluster_that_only_policies_enforce_counts_as_enforced() {
             ..v1::Policy::default()
         }];
     };
-    let check = |name| check_in(name, ("relaxed", "done", 600.0), by_policy);
+    let check = |name| check_in(name, (200, 600), by_policy);
     assert_eq!(check("heartbeat requests").health, Health::Ok);
     assert!(check("regime").next.unwrap().contains("86400"));
     assert!(check("mode").reason.starts_with("enforce by policy"));

@@ -1,4 +1,4 @@
-//! Whether heartbeat requests work, and the steps that turn node Leases off and on again.
+//! Whether heartbeat requests work, and so can take the place of node Leases.
 
 use super::super::super::requests::{
     asks_through_nodes, cost_without_requests, coverage, with_agent,
@@ -8,21 +8,13 @@ use super::super::facts::Facts;
 use super::super::proof_checks::failed_requests;
 use super::super::{Check, Health};
 use super::admission::may_refuse_node_requests;
+use super::heartbeats::Heartbeats;
 use super::name_list;
 use crate::enforcement::{all_are_enforced, all_are_observed};
 use swimlet_api::v1;
 
-/// The shortest grace period under which status reports alone keep a node Ready: they are up to
-/// 460 s apart, which must not exceed 80% of it.
-const GRACE_FOR_LEASES_OFF_S: f64 = 575.0;
 /// Reachable nodes that may have an unanswered request, since one may have just been asked.
 const UNANSWERED_MAX: u64 = 1;
-const RAISE_GRACE: &str = "to turn Leases off, first set --node-monitor-grace-period=10m on every \
-    kube-controller-manager: docs/operate/relaxed.md, step 2";
-const TURN_OFF: &str = "to turn Leases off, now set nodeLeaseDurationSeconds: 86400 on the \
-    kubelets: docs/operate/relaxed.md, step 4";
-const KEEP: &str = "do not reduce Lease writes until the mode is enforce and heartbeat requests \
-    work on every node with an agent";
 const RESTORE: &str = "first set nodeLeaseDurationSeconds: 40 on every kubelet, then remove \
     --node-monitor-grace-period from the controller managers";
 const RESTORE_EXTERNAL: &str = "first set enableNodeLease: true on every kubelet, then \
@@ -31,12 +23,18 @@ const RUNBOOK: &str = "see docs/operate/alerts.md#swimletheartbeatrequestsunavai
 const NAME: &str = "heartbeat requests";
 
 /// Checks that the leader can ask the kubelet of every node with an agent for a heartbeat.
-pub(super) fn heartbeat_requests(facts: &Facts, status: &v1::Status) -> Check {
+pub(super) fn heartbeat_requests(
+    facts: &Facts,
+    status: &v1::Status,
+    heartbeats: &Heartbeats<'_>,
+) -> Check {
     let check = examine(facts, status);
-    let restore = match status.regime.regime.as_deref() {
-        Some("relaxed") => RESTORE,
-        Some("external") => RESTORE_EXTERNAL,
-        _ => return check,
+    let restore = if heartbeats.is_external {
+        RESTORE_EXTERNAL
+    } else if heartbeats.are_relaxed(status) {
+        RESTORE
+    } else {
+        return check;
     };
     if can_replace_leases(facts, status) || check.health == Health::Unknown {
         return check;
@@ -131,7 +129,7 @@ fn requests_work(requests: &v1::HeartbeatRequests) -> bool {
 }
 
 /// Whether swimlet can take the place of node Leases. It then asks old kubelets through their Nodes.
-fn can_replace_leases(facts: &Facts, status: &v1::Status) -> bool {
+pub(super) fn can_replace_leases(facts: &Facts, status: &v1::Status) -> bool {
     let Some(mut requests) = status.heartbeat_requests.clone() else {
         return false;
     };
@@ -140,30 +138,4 @@ fn can_replace_leases(facts: &Facts, status: &v1::Status) -> bool {
         requests.askable = requests.askable.saturating_add(old);
     }
     all_are_enforced(status) && requests_work(&requests)
-}
-
-/// Returns the next step towards turning Leases off, or the advice not to take it.
-pub(super) fn next_step(facts: &Facts, status: &v1::Status) -> Option<String> {
-    let regime = &status.regime;
-    let slow = regime.regime.as_deref() == Some("relaxed") && regime.renewing_kubelets > 0;
-    let step = match (regime.next.as_str(), regime.grace_s) {
-        ("lengthen-leases", _) => TURN_OFF,
-        ("done", Some(grace)) if slow && grace >= GRACE_FOR_LEASES_OFF_S => TURN_OFF,
-        ("raise-grace", _) => RAISE_GRACE,
-        ("done", _) if slow => RAISE_GRACE,
-        ("stay-at-standard", _) => {
-            let advice = "do not reduce Lease writes: swimlet cannot read the controller \
-                          managers' grace period";
-            return Some(advice.to_owned());
-        }
-        _ => return None,
-    };
-    Some(
-        if can_replace_leases(facts, status) {
-            step
-        } else {
-            KEEP
-        }
-        .to_owned(),
-    )
 }

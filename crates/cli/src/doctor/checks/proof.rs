@@ -62,7 +62,7 @@ fn nodes(facts: &Facts, status: &v1::Status, proof: &v1::ProofOfLife) -> Check {
             count(lacking, "node"),
             name_list(&others)
         );
-        if let Some(Err(fault)) = &facts.default_leases {
+        if let Some(fault) = &facts.leases.error {
             reason = format!("{reason}; cannot check their Leases: {fault}");
         }
         return Check::warning(NAME, reason).next(KEEP);
@@ -112,7 +112,6 @@ fn by_lease<'a>(facts: &'a Facts, proof: &'a v1::ProofOfLife) -> (Vec<&'a str>, 
     let flagged = facts.verdicts.iter().flat_map(|it| &it.nodes);
     let flagged = flagged.filter(|it| it.keep_lease).map(|it| &it.name);
     let names = flagged.chain(&proof.keep_lease_names).map(String::as_str);
-    let leases = facts.default_leases.iter().flatten().next();
     let names = names.collect::<BTreeSet<_>>().into_iter();
-    names.partition(|name| leases.is_some_and(|it| it.contains(*name)))
+    names.partition(|name| facts.leases.is_default(name))
 }

@@ -1,13 +1,13 @@
-//! The checks of marking: pauses, circuit breakers, holds and Lease settings.
+//! The checks of marking: pauses, circuit breakers and holds.
 
 use swimlet_cluster::Hold;
 use swimlet_verdict::Verdict;
 
-use super::super::super::status::{AGENTS_LEFT, agents_left, breakers, saved};
+use super::super::super::status::{AGENTS_LEFT, agents_left, breakers};
 use super::super::super::text::{as_u64, count};
 use super::super::Check;
 use super::super::facts::Facts;
-use super::{APPLY, leases, name_list};
+use super::{APPLY, name_list};
 use crate::doctor::admission::NODE_POLICY;
 use crate::doctor::election::cure;
 use crate::doctor::node_webhooks;
@@ -125,53 +125,4 @@ pub(super) fn holds(facts: &Facts) -> Check {
     let names: Vec<_> = indefinite.iter().map(|(name, _)| name).collect();
     let reason = format!("{what}; no expiry is set on: {}", name_list(&names));
     Check::warning(name, reason).next(format!("kubectl annotate node {first} swimlet.dev/hold-"))
-}
-
-/// Checks that the kubelets' Lease period fits kube-controller-manager's grace period, and suggests
-/// the next safe step.
-pub(super) fn lease_settings(facts: &Facts, status: &v1::Status) -> Check {
-    let name = "regime";
-    let report = &status.regime;
-    if let Some(flaps) = report.unsafe_flaps {
-        let reason = format!(
-            "kubelets renew their Leases less often than kube-controller-manager expects, so \
-             healthy nodes flap or will flap ({} recently). Fix it in this order: {}",
-            count(flaps, "flap"),
-            report.mend.join("; then: ")
-        );
-        return Check::broken(name, reason).next("see docs/operate/alerts.md#swimletunsafeleases");
-    }
-    if report.eager_kubelets > 0 {
-        let reason = format!(
-            "{} status every minute or more often, which costs more than Leases do",
-            match report.eager_kubelets {
-                1 => "1 kubelet reports its".to_owned(),
-                several => format!("{several} kubelets report their"),
-            }
-        );
-        return Check::warning(name, reason)
-            .next("remove nodeStatusUpdateFrequency from /var/lib/kubelet/config.yaml");
-    }
-    let Some(regime) = &report.regime else {
-        return Check::ok(name, format!("not known yet: {}", report.because));
-    };
-    // The longest gap between heartbeats is not safely below the grace period.
-    if report.holds == Some(false) {
-        let reason = format!(
-            "{regime}: a healthy kubelet can go {:.0} s between heartbeats, and \
-             kube-controller-manager waits {:.0} s",
-            report.pause_s.unwrap_or_default(),
-            report.grace_s.unwrap_or_default()
-        );
-        return Check::warning(name, reason).next("see docs/operate/relaxed.md");
-    }
-    let reason = format!(
-        "{regime}: {} Longer Leases currently save {:.1} writes per second",
-        report.because,
-        saved(report)
-    );
-    Check {
-        next: leases::next_step(facts, status),
-        ..Check::ok(name, reason)
-    }
 }

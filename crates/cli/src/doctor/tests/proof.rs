@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::super::node_leases::with_default_lease;
+use super::super::node_leases::LeaseFacts;
 use super::super::proof_checks::candidates;
 use super::*;
 
@@ -30,6 +30,7 @@ fn the_proof_check_is_shown_only_where_leases_do_not_suffice() {
 fn nodes_that_must_keep_their_lease_are_named() {
     let words = ["never passed on 1", "1 node must keep", "node-4"];
     finds(NAME, Health::Warning, &words, |facts| {
+        facts.leases.by_node.remove("node-4");
         let proof = proof(facts);
         (proof.never_passed, proof.keep_lease) = (1, 1);
         proof.keep_lease_names = vec!["node-4".to_owned()];
@@ -59,7 +60,7 @@ async fn with_leases(regime: &str, cluster: &Cluster) -> Check {
     proof.keep_lease_names = vec!["node-4".to_owned()];
     let second = &mut facts.verdicts.as_mut().unwrap().nodes[4];
     (second.name, second.keep_lease) = ("node-5".to_owned(), true);
-    facts.default_leases = Some(with_default_lease(cluster).await);
+    facts.leases = LeaseFacts::gather(cluster).await;
     let mut checks = checks::all(&facts).into_iter();
     checks.find(|it| it.name == NAME).unwrap()
 }

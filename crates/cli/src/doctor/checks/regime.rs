@@ -1,0 +1,282 @@
+//! Whether the Leases fit the grace period, and the next step between the stages: default Leases,
+//! slow Leases and Leases off.
+//!
+//! Every value in the advice is safe to set at once. So the controller managers go first on the way
+//! to fewer Leases, and the kubelets on the way back.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use swimlet_api::v1;
+use swimlet_cluster::regime::tolerates;
+use swimlet_verdict::Verdict;
+
+use super::super::Check;
+use super::super::facts::Facts;
+use super::heartbeats::{Heartbeats, Kubelet, SLOW_GRACE, SLOW_LEASE, is_default, is_raised};
+use super::leases::can_replace_leases;
+use super::name_list;
+use crate::text::{as_u64, count};
+
+const NAME: &str = "regime";
+const GUIDE: &str = "docs/operate/relaxed.md";
+const MANAGERS: &str = "on every kube-controller-manager";
+const NOT_READY: &str = "do not reduce Lease writes until the mode is enforce and heartbeat \
+    requests work on every node with an agent";
+const NO_FLAGS: &str =
+    "do not reduce Lease writes: swimlet cannot read the controller managers' grace period";
+const NOT_NOTICED: &str = "do not reduce Lease writes until the leader has read the new grace \
+    period, and has started the proof checks";
+const OLD_KUBELETS: &str = "a kubelet before 1.34 keeps the old duration in its Lease, so check the \
+    configuration of any whose Lease you did not delete before you shorten the grace period";
+/// The most Lease durations that the reason lists.
+const DURATIONS_MAX: usize = 4;
+
+pub(super) fn check(facts: &Facts, status: &v1::Status, heartbeats: &Heartbeats<'_>) -> Check {
+    let report = &status.regime;
+    if let Some(check) = unsafe_leases(report, heartbeats) {
+        return check;
+    }
+    if report.eager_kubelets > 0 {
+        let reason = format!(
+            "{} status every minute or more often, which costs more than Leases do",
+            match report.eager_kubelets {
+                1 => "1 kubelet reports its".to_owned(),
+                several => format!("{several} kubelets report their"),
+            }
+        );
+        return Check::warning(NAME, reason)
+            .next("remove nodeStatusUpdateFrequency from /var/lib/kubelet/config.yaml");
+    }
+    if heartbeats.is_external {
+        return Check::ok(
+            NAME,
+            "external: the controller managers leave detection to swimlet",
+        );
+    }
+    if heartbeats.kubelets.is_empty() {
+        let why = match (&facts.leases.error, &facts.nodes) {
+            (Some(error), _) => format!("the Leases cannot be listed: {error}"),
+            (None, None) => "the Nodes cannot be listed".to_owned(),
+            (None, Some(_)) => "the cluster has no Nodes".to_owned(),
+        };
+        return Check::unknown(NAME, why);
+    }
+    let reason = format!("{}: {}", stage(heartbeats), settings(heartbeats));
+    let forward = match (obstacle(facts, status, heartbeats), heartbeats.grace) {
+        (None, Some(grace)) => step_forward(heartbeats, grace),
+        (obstacle, _) => obstacle.map(str::to_owned),
+    };
+    let back = step_back(heartbeats);
+    let requests = status.heartbeat_requests.as_ref();
+    let has_old_kubelets = requests.is_some_and(|requests| requests.unsupported > 0);
+    let caveat = (has_old_kubelets && back.is_some()).then(|| OLD_KUBELETS.to_owned());
+    let steps = Vec::from_iter([forward, back, caveat].into_iter().flatten());
+    Check {
+        next: (!steps.is_empty()).then(|| steps.join("; ")),
+        ..Check::ok(NAME, reason)
+    }
+}
+
+/// Flaps that the leader has seen outrank the flags. The Leases as they are now outrank its samples.
+fn unsafe_leases(report: &v1::RegimeStatus, heartbeats: &Heartbeats<'_>) -> Option<Check> {
+    let grace = heartbeats.grace.filter(|_| !heartbeats.is_external);
+    // A node without a Lease may be virtual and report at any rate, so only its flaps count.
+    let too_slow = heartbeats
+        .names(|lease| lease.is_some() && grace.is_some_and(|grace| !tolerates(grace, lease)));
+    let is_listed = !heartbeats.kubelets.is_empty();
+    let is_restored = is_listed && heartbeats.names(|lease| !is_default(lease)).is_empty();
+    let is_reported = report
+        .unsafe_flaps
+        .is_some_and(|flaps| !too_slow.is_empty() || !is_listed || (flaps > 0 && !is_restored));
+    // Frequent status reports are heartbeats too, and only the leader sees them.
+    if !is_reported && (too_slow.is_empty() || report.eager_kubelets > 0) {
+        return None;
+    }
+    let mut found = format!(
+        "{} recently",
+        count(report.unsafe_flaps.unwrap_or(0), "flap")
+    );
+    if is_listed {
+        found = format!("{found}; {}", settings(heartbeats));
+    }
+    if !too_slow.is_empty() {
+        found = format!("{found}; too slow: {}", name_list(&too_slow));
+    }
+    let mut steps = report.mend.clone();
+    let kubelets_back = "set nodeLeaseDurationSeconds: 40 on the kubelets, and restart them";
+    if heartbeats.has_flags && is_listed {
+        let grace = if heartbeats.fit(SLOW_GRACE) {
+            "3m"
+        } else {
+            "10m"
+        };
+        steps = vec![format!(
+            "make sure that every kube-controller-manager runs with \
+             --node-monitor-grace-period={grace}. If you cannot do that right away, {kubelets_back}"
+        )];
+    } else if steps.is_empty() {
+        steps.push(kubelets_back.to_owned());
+    }
+    let reason = format!(
+        "kubelets renew their Leases less often than kube-controller-manager expects, so healthy \
+         nodes flap or will flap ({found}). To fix it: {}",
+        steps.join("; then: ")
+    );
+    // The leader may only have estimated the grace period.
+    let check = if is_reported || heartbeats.has_flags {
+        Check::broken(NAME, reason)
+    } else {
+        Check::warning(NAME, reason)
+    };
+    Some(check.next("see docs/operate/alerts.md#swimletunsafeleases"))
+}
+
+/// Whether the grace period of slow Leases is too short for this Lease, or for the lack of one.
+fn is_off(lease: Option<Duration>) -> bool {
+    !tolerates(SLOW_GRACE, lease)
+}
+
+fn is_slow(lease: Option<Duration>) -> bool {
+    !is_default(lease) && !is_off(lease)
+}
+
+fn stage(heartbeats: &Heartbeats<'_>) -> &'static str {
+    let has_long_lease = !heartbeats
+        .names(|lease| lease.is_some() && is_off(lease))
+        .is_empty();
+    let allows_none = heartbeats.grace.is_some_and(|grace| tolerates(grace, None));
+    if has_long_lease || (allows_none && !heartbeats.fit(SLOW_GRACE)) {
+        "Leases off"
+    } else if heartbeats.names(is_slow).is_empty() {
+        "default Leases"
+    } else {
+        "slow Leases"
+    }
+}
+
+/// Describes the Leases and the grace period.
+fn settings(heartbeats: &Heartbeats<'_>) -> String {
+    let mut by_duration = BTreeMap::new();
+    for lease in heartbeats
+        .kubelets
+        .iter()
+        .filter_map(|kubelet| kubelet.lease)
+    {
+        *by_duration.entry(lease.as_secs()).or_default() += 1;
+    }
+    let shares = by_duration.iter().rev().take(DURATIONS_MAX);
+    let shares = shares.map(|(seconds, nodes)| format!("{seconds} s on {}", count(*nodes, "node")));
+    let shares = Vec::from_iter(shares).join(", ");
+    let mut parts =
+        Vec::from_iter((!shares.is_empty()).then(|| format!("the Lease lasts {shares}")));
+    let without = as_u64(heartbeats.names(|lease| lease.is_none()).len());
+    parts.extend(
+        (without > 0).then(|| format!("no Lease is renewed on {}", count(without, "node"))),
+    );
+    let grace = match heartbeats.grace.map(|grace| grace.as_secs()) {
+        Some(seconds) if heartbeats.has_flags => format!("{seconds} s"),
+        Some(seconds) => format!("{seconds} s according to the leader"),
+        None => "unknown".to_owned(),
+    };
+    format!("{}, and the grace period is {grace}", parts.join(", "))
+}
+
+/// Returns what speaks against any step towards fewer Leases.
+fn obstacle(
+    facts: &Facts,
+    status: &v1::Status,
+    heartbeats: &Heartbeats<'_>,
+) -> Option<&'static str> {
+    // The leader may read the pods that this user may not.
+    let leader_has_flags = facts.leases.controller.is_none()
+        && heartbeats.grace.is_some()
+        && ["raise-grace", "lengthen-leases", "done"].contains(&status.regime.next.as_str());
+    let noticed = status.regime.grace_s;
+    let noticed = noticed.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    if !heartbeats.has_flags && !leader_has_flags {
+        Some(NO_FLAGS)
+    } else if !can_replace_leases(facts, status) {
+        Some(NOT_READY)
+    } else if heartbeats.grace.is_some_and(is_raised) && noticed.is_some_and(|old| !is_raised(old))
+    {
+        Some(NOT_NOTICED)
+    } else {
+        None
+    }
+}
+
+/// The nodes whose Lease matches, except those that must keep the default one.
+fn movable<'a>(heartbeats: &Heartbeats<'a>, matches: fn(Option<Duration>) -> bool) -> Vec<&'a str> {
+    let must_keep = |kubelet: &Kubelet<'_>| {
+        kubelet.standing.is_some_and(|standing| {
+            standing.keep_lease || standing.verdict == Verdict::Unmonitored.as_str()
+        })
+    };
+    let kubelets = heartbeats.kubelets.iter();
+    let found = kubelets.filter(|kubelet| matches(kubelet.lease) && !must_keep(kubelet));
+    found.map(|kubelet| kubelet.node.name.as_str()).collect()
+}
+
+fn step_forward(heartbeats: &Heartbeats<'_>, grace: Duration) -> Option<String> {
+    let set_lease = |seconds: u64, nodes: &[&str]| {
+        let (all, names) = (count(as_u64(nodes.len()), "node"), name_list(nodes));
+        format!("now set nodeLeaseDurationSeconds: {seconds} on {all} ({names})")
+    };
+    let has_slow = !heartbeats.names(is_slow).is_empty();
+    let has_off = !heartbeats.fit(SLOW_GRACE);
+    let switch = format!("{GUIDE}#switch-to-slow-leases");
+    if tolerates(grace, None) && (has_slow || has_off) {
+        let nodes = movable(heartbeats, |lease| !is_off(lease));
+        let step = set_lease(86_400, &nodes);
+        return (!nodes.is_empty())
+            .then(|| format!("to turn the Leases off, {step}: {GUIDE}#turn-the-leases-off"));
+    }
+    if has_off {
+        return None;
+    }
+    if grace < SLOW_GRACE {
+        return Some(format!(
+            "to switch to slow Leases, first set --node-monitor-grace-period=3m {MANAGERS}: {switch}"
+        ));
+    }
+    let nodes = movable(heartbeats, is_default);
+    if nodes.is_empty() {
+        return has_slow.then(|| {
+            format!("no further step is needed, as this is the recommended stage: {GUIDE}#choose-a-stage")
+        });
+    }
+    let step = set_lease(SLOW_LEASE.as_secs(), &nodes);
+    Some(format!("to switch to slow Leases, {step}: {switch}"))
+}
+
+fn step_back(heartbeats: &Heartbeats<'_>) -> Option<String> {
+    let is_above_slow = heartbeats.grace.is_some_and(|grace| tolerates(grace, None));
+    let to_slow = format!("{GUIDE}#from-leases-off-to-slow-leases");
+    let restore = format!("{GUIDE}#restore-the-default-leases");
+    let off = heartbeats.names(is_off);
+    let other = heartbeats.names(|lease| !is_default(lease));
+    let kubelets_first = |seconds: u64, nodes: &[&str]| {
+        let (all, names) = (count(as_u64(nodes.len()), "node"), name_list(nodes));
+        format!(
+            "first set nodeLeaseDurationSeconds: {seconds} on {all} ({names}), and keep the grace \
+             period until then"
+        )
+    };
+    if is_above_slow && !off.is_empty() {
+        let step = kubelets_first(SLOW_LEASE.as_secs(), &off);
+        Some(format!("to return to slow Leases, {step}: {to_slow}"))
+    } else if is_above_slow && !other.is_empty() {
+        Some(format!(
+            "to stay with slow Leases, which is recommended, now set \
+             --node-monitor-grace-period=3m {MANAGERS}: {to_slow}"
+        ))
+    } else if !other.is_empty() {
+        let step = kubelets_first(40, &other);
+        Some(format!("to restore the default Leases, {step}: {restore}"))
+    } else {
+        heartbeats.grace.is_some_and(is_raised).then(|| {
+            format!("to restore the defaults, now remove --node-monitor-grace-period: {restore}")
+        })
+    }
+}
