@@ -872,6 +872,61 @@ tests:
       - eval_time: 20m
         alertname: SwimletNodeFenced
         exp_alerts: []
+  - name: "SwimletHeartbeatOverdue: a kubelet restarted under another host name"
+    interval: 30s
+    input_series:
+      - series: swimlet_grace_period_seconds{cluster="east",instance="a"}
+        values: "600x20"
+      - series: swimlet_heartbeat_overdue_seconds{cluster="east",instance="a",overdue_node="other"}
+        values: "0x20"
+      - series: swimlet_heartbeat_overdue_seconds{cluster="east",instance="a",overdue_node="n4"}
+        values: "0 0 90+30x10"
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: SwimletHeartbeatOverdue
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: "east"
+              overdue_node: "n4"
+            exp_annotations:
+              summary: "The heartbeat of node n4 is overdue, although it is Ready and its checks pass"
+              description: "Unless a heartbeat arrives, Kubernetes marks it within about 7m 30s. swimlet does not mark it, because a stalled watch looks the same. New pods may stay Pending there, and dead ones may stay in their Services. Read the kubelet's log."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletheartbeatoverdue"
+  - name: "SwimletHeartbeatOverdue: the grace period is unknown"
+    interval: 30s
+    input_series:
+      - series: swimlet_grace_period_seconds{cluster="east",instance="a"}
+        values: "0x20"
+      - series: swimlet_heartbeat_overdue_seconds{cluster="east",instance="a",overdue_node="other"}
+        values: "0x20"
+      - series: swimlet_heartbeat_overdue_seconds{cluster="east",instance="a",overdue_node="n4"}
+        values: "0 0 90+30x10"
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: SwimletHeartbeatOverdue
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: "east"
+              overdue_node: "n4"
+            exp_annotations:
+              summary: "The heartbeat of node n4 is overdue, although it is Ready and its checks pass"
+              description: "Unless a heartbeat arrives, Kubernetes marks it at a time that swimlet cannot tell, or never. swimlet does not mark it, because a stalled watch looks the same. New pods may stay Pending there, and dead ones may stay in their Services. Read the kubelet's log."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletheartbeatoverdue"
+  - name: "SwimletHeartbeatOverdue: a heartbeat has arrived"
+    interval: 30s
+    input_series:
+      - series: swimlet_grace_period_seconds{cluster="east",instance="a"}
+        values: "600x20"
+      - series: swimlet_heartbeat_overdue_seconds{cluster="east",instance="a",overdue_node="other"}
+        values: "0x20"
+      - series: swimlet_heartbeat_overdue_seconds{cluster="east",instance="a",overdue_node="n4"}
+        values: "0 90 120 0x10"
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: SwimletHeartbeatOverdue
+        exp_alerts: []
   - name: "SwimletNodesUnreported: two nodes died while writes were paused in the external regime"
     interval: 30s
     input_series:

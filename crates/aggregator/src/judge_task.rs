@@ -23,6 +23,7 @@ use tracing::{debug, info, warn};
 
 use super::history::History;
 use super::incident_report::{Mark, Marker, Report};
+use super::overdue::{self, OverdueGauge};
 use super::query::JudgeQuery;
 use super::reverts::Marks;
 use super::sample::Sample;
@@ -78,6 +79,7 @@ pub(crate) struct JudgeTask {
     next_confirmation: Moment,
     next_gauges: Moment,
     marks: Marks,
+    overdue: OverdueGauge,
 }
 
 /// Inputs for the member that its driver has not accepted yet. This task must never wait for the
@@ -121,6 +123,7 @@ impl JudgeTask {
             next_confirmation: clock.now(),
             next_gauges: clock.now(),
             marks: Marks::default(),
+            overdue: OverdueGauge::default(),
         }
     }
 
@@ -236,7 +239,11 @@ impl JudgeTask {
     fn refresh_marks(&mut self, now: Moment) {
         if self.edge.leadership().leads() && self.edge.readiness().is_ready() {
             self.marks.refresh(&self.aggregator, now);
+            let regime = Arc::clone(&self.edge.regime().borrow());
+            self.overdue
+                .export(overdue::nodes(&self.aggregator, &regime, now));
         } else {
+            self.overdue.export([]);
             self.marks = Marks::default();
         }
         metrics::gauge!(catalogue::MARK_NOT_REVERTED).set(self.marks.overdue(now).count() as f64);

@@ -20,6 +20,7 @@ mod live;
 mod load;
 mod log;
 mod network;
+mod overdue;
 mod pod_network;
 mod proof_view;
 mod query;

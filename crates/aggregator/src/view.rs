@@ -141,7 +141,7 @@ pub(super) fn kubelets(summary: &Summary, reached: &BTreeSet<SocketAddr>) -> v1:
     kubelets
 }
 
-fn is_ready(node: &NodeSeen) -> bool {
+pub(super) fn is_ready(node: &NodeSeen) -> bool {
     let ready = node.ready.as_ref();
     ready.is_some_and(|ready| ready.status == ReadyStatus::True)
 }
@@ -305,6 +305,8 @@ pub(crate) fn export_regime(report: &RegimeReport) {
     }
     let unsafe_leases = report.unsafe_leases.is_some();
     metrics::gauge!(catalogue::UNSAFE_LEASES).set(f64::from(u8::from(unsafe_leases)));
+    let grace_s = report.rule.grace_s.filter(|_| !report.is_external());
+    metrics::gauge!(catalogue::GRACE_PERIOD).set(grace_s.unwrap_or_default());
     let writes = &report.writes;
     metrics::gauge!(catalogue::LEASE_RENEWALS).set(writes.leases_per_s);
     let avoided = (writes.leases_standard_per_s - writes.leases_per_s).max(0.0);

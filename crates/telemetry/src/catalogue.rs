@@ -43,7 +43,7 @@ pub struct Metric {
     pub kind: Kind,
     /// Who exposes it.
     pub on: On,
-    /// Its labels; each has few values, none is a peer's name.
+    /// Its labels; each has a bounded number of values.
     pub labels: &'static [Label],
     /// What it means, and its unit.
     pub help: &'static str,
@@ -165,6 +165,8 @@ catalogue! {
     DETECTION = Aggregators Histogram "swimlet_detection_seconds" { "verdict": WRITTEN } "Seconds from the first evidence of a failure, such as an unanswered probe, to the decision.";
     REGIME = Aggregators Gauge "swimlet_regime" { "regime": &["standard", "relaxed", "external"] } "1 for the detected heartbeat configuration (regime) of the cluster. All are 0 until it is known.";
     UNSAFE_LEASES = Aggregators Gauge "swimlet_unsafe_leases" {} "1 while kubelets renew their Leases too slowly for the controller manager's grace period.";
+    GRACE_PERIOD = Aggregators Gauge "swimlet_grace_period_seconds" {} "How long the controller manager waits for a heartbeat; 0 if that is unknown, or if it watches none.";
+    HEARTBEAT_OVERDUE = Aggregators Gauge "swimlet_heartbeat_overdue_seconds" { "overdue_node": &["other"] } "Seconds without a heartbeat from a Ready node whose checks pass, once one is overdue; otherwise 0. The label is its name, or `other` after 100 different names. Standby aggregators report 0.";
     LEASE_RENEWALS = Aggregators Gauge "swimlet_lease_renewals_per_second" {} "Node Lease renewals per second in the cluster, estimated from a sample of Leases.";
     RENEWALS_AVOIDED = Aggregators Gauge "swimlet_lease_renewals_avoided_per_second" {} "Node Lease renewals per second saved compared with Kubernetes' defaults.";
     HEARTBEAT_REQUESTS = Aggregators Counter "swimlet_heartbeat_requests_total" { "kind": &["suspect", "control"] } "Heartbeat requests sent to the kubelets of suspect nodes, and of reachable nodes as a control.";

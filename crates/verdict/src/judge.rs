@@ -286,6 +286,19 @@ impl Judge {
         self.world.nodes.values().filter(is_unreported).count()
     }
 
+    /// Returns for how long the Node watch has shown no status report from this node's kubelet.
+    #[must_use]
+    pub fn unreported_for(&self, node: &NodeName) -> Option<Duration> {
+        let seen_until = self.api.stale_since().unwrap_or(self.now);
+        Some(
+            self.world
+                .nodes
+                .get(node)?
+                .heartbeats
+                .unreported_for(seen_until),
+        )
+    }
+
     /// Returns the state of the circuit breakers and their inputs, as of the last evaluation.
     #[must_use]
     pub fn brakes(&self) -> Brakes {

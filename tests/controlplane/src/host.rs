@@ -307,6 +307,16 @@ impl Host {
         self.spawn(name, &service.context("the process is not a service")?.1)
     }
 
+    /// Like [`Self::restart_service`], with a further argument for this start only.
+    pub(crate) fn restart_service_with(&self, name: &str, argument: &str) -> Result<Process> {
+        self.service(name)?.kill()?;
+        let services = lock(&self.0.services);
+        let service = services.iter().find(|(other, _)| other == name);
+        let mut command = Command::new("env");
+        crate::process::append(&mut command, &service.context("it is not a service")?.1);
+        self.spawn(name, command.arg(argument))
+    }
+
     /// Every process here; on a node, those in containers too.
     pub(crate) fn pids(&self) -> Vec<u32> {
         let on_node = lock(&self.0.machine).as_ref().map(Machine::processes);

@@ -162,6 +162,15 @@ impl Node {
         self.restart_service(Component::Kubelet.name())
     }
 
+    /// Restarts the kubelet under another host name, until its next restart. It keeps its certificate.
+    ///
+    /// # Errors
+    /// When it cannot be started.
+    pub fn restart_kubelet_as(&self, host_name: &str) -> Result<Process> {
+        let flag = format!("--hostname-override={host_name}");
+        self.restart_service_with(Component::Kubelet.name(), &flag)
+    }
+
     /// Kills containerd and starts it again. Containers keep running.
     ///
     /// # Errors

@@ -32,6 +32,8 @@ const LONGEST: u64 = 60;
 
 /// Needs 22.5 minutes of silence, whatever Prometheus' time: `just long-night`.
 const LEFT_OUT: &str = "SwimletNodesUnreported";
+/// Needs a heartbeat request, so the real cluster tests its metric.
+const NEEDS_AGENT_PODS: &str = "SwimletHeartbeatOverdue";
 
 struct Night {
     mesh: Mesh,
@@ -88,7 +90,7 @@ pub(crate) async fn pass(mesh: Mesh, prometheus: Prometheus) {
         assert!(!written.contains(&name), "{name} lived, and was written");
     }
     // The pod network has a test of its own.
-    let left_out = [LEFT_OUT, crate::pod_network::ALERT];
+    let left_out = [LEFT_OUT, NEEDS_AGENT_PODS, crate::pod_network::ALERT];
     let seen: BTreeSet<_> = night.fired.into_iter().chain(left_out).collect();
     let all: BTreeSet<_> = alerts::ALL.iter().map(|alert| alert.name).collect();
     assert_eq!(seen, all, "an alert is neither rehearsed nor left out");
@@ -402,7 +404,7 @@ impl Night {
         self.fired.insert(alert);
     }
 
-    /// A pod as kubeadm's, with this grace period; its flags are read when an aggregator starts.
+    /// A pod as kubeadm's, with this grace period.
     async fn controller_manager(&self, flag: &str) {
         let client = self.mesh.standin().client().unwrap();
         let pods = Api::<Pod>::namespaced(client, "kube-system");

@@ -31,6 +31,7 @@ mod mark_delay;
 mod node_requests;
 mod observe;
 mod outages;
+mod overdue;
 mod partitions;
 mod pending;
 mod pod_network;
@@ -319,6 +320,9 @@ const STAGES: &[Stage] = stages! {
     }
     enforcing(6, 1) => {
         "full_pending_pods_are_finished_by_the_operator_or_after_the_pause": pending::paused,
+    }
+    proof::cluster() => {
+        "full_overdue_a_kubelet_under_another_host_name_is_named_and_not_marked": overdue::changed_host_name,
     }
     regimes::with_unsafe_leases() => {
         "full_scenario_35_slow_leases_under_a_short_grace_period": regimes::unsafe_leases,

@@ -43,7 +43,7 @@ async fn all_are(world: &World, state: &str) {
     .unwrap();
 }
 
-async fn leaders_metric(world: &World, series: &str) -> anyhow::Result<f64> {
+pub(crate) async fn leaders_metric(world: &World, series: &str) -> anyhow::Result<f64> {
     let leader = world.leader().await.address();
     metric(
         &http_get((leader, 10_273).into(), "/metrics").await?,

@@ -1,0 +1,114 @@
+//! Ready nodes whose checks pass although a heartbeat is overdue, as after a change of the host name.
+//!
+//! They are reported and never marked, because a stalled watch looks the same.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use swimlet_cluster::RegimeReport;
+use swimlet_cluster::regime::{ECHO_OVERDUE_AFTER, REPORT_OVERDUE_AFTER};
+use swimlet_protocol::{Moment, NodeName};
+use swimlet_roles::Aggregator;
+use swimlet_telemetry::catalogue;
+use swimlet_verdict::{RequestStatus, Verdict};
+
+use super::{request_view, view};
+
+/// A series lasts as long as the process, so only this many nodes get their own.
+const SERIES_MAX: usize = 100;
+/// The label of all further nodes.
+const OTHER: &str = "other";
+
+/// The series of `swimlet_heartbeat_overdue_seconds`, by their label. That is not called `node`,
+/// because the PodMonitor sets that to the aggregator's own.
+#[derive(Debug, Default)]
+pub(super) struct OverdueGauge(BTreeMap<String, Duration>);
+
+impl OverdueGauge {
+    /// Shows these nodes' times without a heartbeat, and 0 for all others.
+    pub(super) fn export<'a>(&mut self, nodes: impl IntoIterator<Item = (&'a NodeName, Duration)>) {
+        self.0
+            .values_mut()
+            .for_each(|silence| *silence = Duration::ZERO);
+        for (node, silence) in nodes {
+            let has_series = self.0.len() < SERIES_MAX || self.0.contains_key(node.as_str());
+            let label = if has_series { node.as_str() } else { OTHER };
+            let longest = self.0.entry(label.to_owned()).or_default();
+            *longest = silence.max(*longest);
+        }
+        for (node, silence) in &self.0 {
+            metrics::gauge!(catalogue::HEARTBEAT_OVERDUE, "overdue_node" => node.clone())
+                .set(silence.as_secs_f64());
+        }
+    }
+}
+
+/// Returns those nodes, each with its time without a heartbeat.
+pub(super) fn nodes<'a>(
+    aggregator: &'a Aggregator,
+    regime: &RegimeReport,
+    now: Moment,
+) -> Vec<(&'a NodeName, Duration)> {
+    let judge = aggregator.judge();
+    let leases_are_off = regime.kubelets_with_leases_off() * 2 > regime.looked_at;
+    let overdue = |name: &'a NodeName| {
+        let unreported = judge.unreported_for(name).filter(|_| leases_are_off);
+        let silence = silence(request_view::latest(judge, name), unreported, now)?;
+        (judge.standing(name)?.verdict == Verdict::Alive).then_some((name, silence))
+    };
+    let ready = aggregator.nodes().filter(|seen| view::is_ready(seen));
+    ready.filter_map(|seen| overdue(&seen.node.name)).collect()
+}
+
+/// Returns the known time without a heartbeat, if one is overdue. `unreported` is the time since the
+/// last status report, where that is the only regular heartbeat.
+fn silence(request: RequestStatus, unreported: Option<Duration>, now: Moment) -> Option<Duration> {
+    let unanswered = match request {
+        RequestStatus::Unanswered { at, counts: true } => now.since(at),
+        _ => Duration::ZERO,
+    };
+    let unreported = unreported.unwrap_or_default();
+    let is_overdue = unanswered >= ECHO_OVERDUE_AFTER || unreported >= REPORT_OVERDUE_AFTER;
+    is_overdue.then(|| unanswered.max(unreported))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn secs(seconds: u64) -> Duration {
+        Duration::from_secs(seconds)
+    }
+
+    #[test]
+    fn a_late_echo_or_without_leases_a_late_status_report_is_overdue() {
+        let now = Moment::ORIGIN + secs(1_000);
+        let asked = |ago, counts| RequestStatus::Unanswered {
+            at: now.before(secs(ago)),
+            counts,
+        };
+        for (request, unreported, expected) in [
+            (asked(59, true), None, None),
+            (asked(60, true), None, Some(60)),
+            (asked(60, true), Some(200), Some(200)),
+            (asked(300, false), Some(200), None),
+            (RequestStatus::NotRequested, Some(460), None),
+            (RequestStatus::NotRequested, Some(480), Some(480)),
+        ] {
+            let found = silence(request, unreported.map(secs), now);
+            assert_eq!(found, expected.map(secs), "{request:?}, {unreported:?}");
+        }
+    }
+
+    #[test]
+    fn the_series_are_bounded_and_return_to_zero() {
+        let names = (0..150).map(|index| format!("n{index}").parse().unwrap());
+        let names: Vec<NodeName> = names.collect();
+        let mut gauge = OverdueGauge::default();
+        gauge.export(names.iter().map(|name| (name, secs(70))));
+        assert_eq!((gauge.0.len(), gauge.0[OTHER]), (SERIES_MAX + 1, secs(70)));
+        gauge.export([(&names[3], secs(75))]);
+        let shown = gauge.0.iter().filter(|(_, silence)| !silence.is_zero());
+        assert_eq!(Vec::from_iter(shown), [(&"n3".to_owned(), &secs(75))]);
+    }
+}

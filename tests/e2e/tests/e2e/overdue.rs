@@ -1,0 +1,60 @@
+//! A Ready node whose checks pass although its heartbeats have stopped, with Leases off.
+
+use std::time::Duration;
+
+use serde_json::Value;
+use swimlet_e2e::{Ledger, SOON, World};
+use swimlet_rig::eventually;
+
+use crate::ask::as_admin;
+use crate::proof::leaders_metric;
+
+/// Longer than a status report takes to be overdue (8 minutes), and shorter than the grace period.
+const DEADLINE: Duration = Duration::from_mins(9);
+
+/// The kubelet may not use the Node of its new name, but still reviews the proof check's token.
+pub(crate) async fn changed_host_name(world: World) -> World {
+    let (ledger, node) = (Ledger::open(&world), world.victim(0));
+    let name = node.name();
+    assert_eq!(finding(&world).await.unwrap(), None);
+    let series = format!("swimlet_heartbeat_overdue_seconds{{overdue_node=\"{name}\"}}");
+    // A restart that takes this long fails a check, so that the kubelet is asked for a heartbeat.
+    node.kubelet().kill().unwrap();
+    eventually(SOON, "a heartbeat request", async || {
+        Ok((world.heartbeat_requests_to(&node).await > 0).then_some(()))
+    })
+    .await
+    .unwrap();
+    node.restart_kubelet_as(&format!("{name}.example.test"))
+        .unwrap();
+
+    let named = eventually(DEADLINE, "doctor and the metric to name it", async || {
+        let is_shown = leaders_metric(&world, &series).await? > 0.0;
+        Ok(finding(&world).await?.filter(|_| is_shown))
+    });
+    let reason = named.await.unwrap();
+    eprintln!("{reason}");
+    assert!(
+        reason.contains(&format!("1 Ready node whose checks pass: {name}.")),
+        "{reason}"
+    );
+    assert_eq!(world.ready(name).await.unwrap().status, "True");
+
+    node.restart_kubelet().unwrap();
+    eventually(SOON, "both to clear", async || {
+        let is_shown = leaders_metric(&world, &series).await? > 0.0;
+        Ok((!is_shown && finding(&world).await?.is_none()).then_some(()))
+    })
+    .await
+    .unwrap();
+    ledger.check(&world, &[]);
+    world
+}
+
+/// The reason of `doctor`'s check `heartbeats`.
+async fn finding(world: &World) -> anyhow::Result<Option<String>> {
+    let found: Value = serde_json::from_str(&as_admin(world, &["doctor", "-o", "json"]).await)?;
+    let mut checks = found["checks"].as_array().into_iter().flatten();
+    let check = checks.find(|check| check["name"] == "heartbeats");
+    Ok(check.map(|check| check["reason"].to_string()))
+}
