@@ -287,6 +287,18 @@ spec:
             summary: "{{ $value }} fenced node(s) have not returned"
             description: "Their pods were released. Each node counts towards maxFenced until it returns or is deleted, so the next failure in its pool may not be fenced."
             runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnodefenced"
+        - alert: SwimletHeartbeatOverdue
+          expr: |-
+            min by (cluster, overdue_node) (
+              swimlet_grace_period_seconds
+              - on (cluster, instance) group_right () (swimlet_heartbeat_overdue_seconds > 0)
+            )
+          labels:
+            severity: warning
+          annotations:
+            summary: "The heartbeat of node {{ $labels.overdue_node }} is overdue, although it is Ready and its checks pass"
+            description: "Unless a heartbeat arrives, Kubernetes marks it {{ if gt $value 0.0 }}within about {{ $value | humanizeDuration }}{{ else }}at a time that swimlet cannot tell, or never{{ end }}. swimlet does not mark it, because a stalled watch looks the same. New pods may stay Pending there, and dead ones may stay in their Services. Read the kubelet's log."
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletheartbeatoverdue"
         - alert: SwimletNodesUnreported
           expr: |-
             max by (cluster) (
