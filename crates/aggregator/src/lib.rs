@@ -181,14 +181,16 @@ pub async fn run(
     let v1 = http::LateRoutes::default();
     let router = v1.behind(admin::router(metrics, readiness.clone()));
     let serve = supervisor::serve_admin(listener, router, tasks.stop.clone());
-    tasks.spawn("admin endpoint", serve);
+    let mut serve = Box::pin(serve);
     let (member, ca_rotation, [network_trust, cleaner_trust]) = tokio::select! {
         member = member_spec(&config, &reviewer, &mut tasks) => member,
+        () = &mut serve => anyhow::bail!("the admin endpoint stopped"),
         signal = shutdown.signalled() => {
             info!(signal, "stopping before a certificate was obtained");
             return Ok(());
         }
     };
+    tasks.spawn("admin endpoint", serve);
     let client = clients.main.clone();
     let spec = Spec::from_config(&config, member, clients);
     let optional = OptionalTasks::from_config(&config);
