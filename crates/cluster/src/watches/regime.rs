@@ -63,6 +63,9 @@ pub const REPORT_OVERDUE_AFTER: Duration = Duration::from_secs(480);
 /// A heartbeat request is overdue after this time. By then swimlet has marked a node whose checks
 /// fail.
 pub const ECHO_OVERDUE_AFTER: Duration = Duration::from_secs(60);
+/// [`RegimeReport::because`] has these words only if the grace period comes from flags that were read
+/// within the last minute.
+pub const FLAGS_ARE_CURRENT: &str = "The flags were read";
 /// Status reports at most this far apart are more frequent than the default.
 const FREQUENT_REPORTS: Duration = Duration::from_secs(60);
 /// This many frequent reports in a row indicate a setting, and not changes of the node's status.

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swimlet_api::v1;
-use swimlet_cluster::regime::{ECHO_OVERDUE_AFTER, REPORT_OVERDUE_AFTER, Source, tolerates};
+use swimlet_cluster::regime::{
+    ECHO_OVERDUE_AFTER, FLAGS_ARE_CURRENT, REPORT_OVERDUE_AFTER, Source, tolerates,
+};
 use swimlet_verdict::Verdict;
 use swimlet_verdict::constants::LEASE_DURATION_DEFAULT;
 
@@ -27,6 +29,9 @@ pub(super) struct Heartbeats<'a> {
     pub(super) grace: Option<Duration>,
     /// Whether `grace` comes from the flags.
     pub(super) has_flags: bool,
+    /// Whether it comes from the flags, or from a leader that has just read them. Otherwise it was
+    /// observed or read long ago, and may since have been lowered.
+    pub(super) is_grace_certain: bool,
     pub(super) is_external: bool,
 }
 
@@ -56,6 +61,9 @@ impl<'a> Heartbeats<'a> {
             kubelets: kubelets.collect(),
             grace: flags.grace.or(reported),
             has_flags: flags.grace.is_some(),
+            is_grace_certain: flags.grace.is_some()
+                || (facts.leases.controller.is_none()
+                    && status.regime.because.contains(FLAGS_ARE_CURRENT)),
             // The leader can also learn this from the controller managers' metrics.
             is_external: flags.source == Some(Source::External)
                 || status.regime.regime.as_deref() == Some("external"),

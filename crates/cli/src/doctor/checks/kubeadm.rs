@@ -1,12 +1,15 @@
 //! Whether `kubeadm upgrade`, which rewrites the flags and the kubelets' configuration from two
 //! ConfigMaps, would keep the Leases and the grace period.
 
+use std::time::Duration;
+
 use swimlet_cluster::regime::tolerates;
 
 use super::super::Check;
 use super::super::facts::Facts;
 use super::super::node_leases::Kubeadm;
 use super::heartbeats::{Heartbeats, is_default, is_raised};
+use super::name_list;
 
 const NAME: &str = "kubeadm";
 
@@ -32,9 +35,7 @@ pub(super) fn check(facts: &Facts, heartbeats: &Heartbeats<'_>) -> Option<Check>
         return None;
     }
     let (grace_s, lease_s) = (grace.as_secs(), lease.as_secs());
-    // What the leader has only observed is a few seconds longer than the flag.
-    let has_flags = heartbeats.has_flags || facts.leases.controller.is_none();
-    let current = heartbeats.grace.filter(|_| has_flags);
+    let current = heartbeats.grace.filter(|_| heartbeats.is_grace_certain);
     let mut changes = Vec::new();
     if let Some(current) = current.filter(|current| *current != grace) {
         changes.push(format!(
@@ -71,6 +72,22 @@ pub(super) fn check(facts: &Facts, heartbeats: &Heartbeats<'_>) -> Option<Check>
         let reason = format!("an upgrade sets {stored}, and the present settings cannot be read");
         Check::unknown(NAME, reason)
     } else {
-        Check::ok(NAME, format!("an upgrade keeps {stored}"))
+        Check::ok(
+            NAME,
+            format!("an upgrade keeps {stored}{}", exceptions(heartbeats, lease)),
+        )
     })
+}
+
+/// Names the nodes whose Lease is shorter than the ConfigMap's. kubeadm stores no record of patches.
+fn exceptions(heartbeats: &Heartbeats<'_>, stored: Duration) -> String {
+    let shorter = heartbeats.names(|lease| lease.is_some_and(|lease| lease < stored));
+    if shorter.is_empty() {
+        return String::new();
+    }
+    format!(
+        ". It also gives that Lease to {}, unless you pass --patches there: \
+         docs/operate/relaxed.md#nodes-that-must-keep-their-lease",
+        name_list(&shorter)
+    )
 }

@@ -137,5 +137,7 @@ pub(super) fn can_replace_leases(facts: &Facts, status: &v1::Status) -> bool {
         let old = std::mem::take(&mut requests.unsupported);
         requests.askable = requests.askable.saturating_add(old);
     }
-    all_are_enforced(status) && requests_work(&requests)
+    all_are_enforced(status)
+        && requests_work(&requests)
+        && failed_requests(facts, &requests).is_empty()
 }

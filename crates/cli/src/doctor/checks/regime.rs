@@ -25,6 +25,7 @@ const NOT_READY: &str = "do not reduce Lease writes until the mode is enforce an
     requests work on every node with an agent";
 const NO_FLAGS: &str =
     "do not reduce Lease writes: swimlet cannot read the controller managers' grace period";
+const MARKS_FAIL: &str = "do not reduce Lease writes while swimlet fails to mark a node";
 const NOT_NOTICED: &str = "do not reduce Lease writes until the leader has read the new grace \
     period, and has started the proof checks";
 const OLD_KUBELETS: &str = "a kubelet before 1.34 keeps the old duration in its Lease, so check the \
@@ -188,16 +189,18 @@ fn obstacle(
     status: &v1::Status,
     heartbeats: &Heartbeats<'_>,
 ) -> Option<&'static str> {
-    // The leader may read the pods that this user may not.
-    let leader_has_flags = facts.leases.controller.is_none()
-        && heartbeats.grace.is_some()
-        && ["raise-grace", "lengthen-leases", "done"].contains(&status.regime.next.as_str());
     let noticed = status.regime.grace_s;
     let noticed = noticed.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-    if !heartbeats.has_flags && !leader_has_flags {
+    if !heartbeats.is_grace_certain {
         Some(NO_FLAGS)
     } else if !can_replace_leases(facts, status) {
         Some(NOT_READY)
+    } else if facts
+        .down
+        .as_ref()
+        .is_some_and(|down| down.failed_mark.is_some())
+    {
+        Some(MARKS_FAIL)
     } else if heartbeats.grace.is_some_and(is_raised) && noticed.is_some_and(|old| !is_raised(old))
     {
         Some(NOT_NOTICED)

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::json;
-use swimlet_cluster::regime::{Controller, Source};
+use swimlet_cluster::regime::{Controller, FLAGS_ARE_CURRENT, Source};
 
 use super::super::node_leases::{Kubeadm, LeaseFacts, NodeLease};
 use super::*;
@@ -204,7 +204,7 @@ fn no_mix_of_leases_and_grace_periods_gets_advice_that_a_heartbeat_would_miss() 
                     }
                     if !may_read_pods {
                         facts.leases.controller = None;
-                        status(facts, 0).regime.next = "done".to_owned();
+                        status(facts, 0).regime.because = FLAGS_ARE_CURRENT.to_owned();
                     }
                 });
                 let found = found.unwrap();
@@ -270,18 +270,42 @@ fn flaps_outrank_the_flags_and_the_leases_outrank_the_leaders_samples() {
 }
 
 #[test]
-fn longer_leases_are_not_advised_by_an_observed_grace_period() {
-    for controller in [None, Some(Controller::default())] {
-        let found = check("regime", &[Some(40)], 600, |facts| {
+fn longer_leases_are_advised_by_the_leaders_grace_period_only_if_it_has_just_read_the_flags() {
+    for (controller, because, advice) in [
+        (None, FLAGS_ARE_CURRENT, "Seconds: 86400"),
+        // It observed the grace period, or is of 0.3.0 and read the flags up to ten minutes ago.
+        (None, "", "do not reduce"),
+        (Some(Controller::default()), "", "do not reduce"),
+    ] {
+        let found = check("regime", &[Some(200)], 600, |facts| {
             facts.leases.controller = controller;
-            status(facts, 0).regime.next = "stay-at-standard".to_owned();
+            let regime = &mut status(facts, 0).regime;
+            (regime.because, regime.next) = (because.to_owned(), "done".to_owned());
         });
-        says(
-            found,
-            Health::Ok,
-            &["according to the leader", "do not reduce"],
-        );
+        says(found, Health::Ok, &["according to the leader", advice]);
     }
+}
+
+#[test]
+fn longer_leases_are_not_advised_while_a_request_or_a_mark_fails() {
+    let request_fails = check("regime", &[Some(40); 3], 180, |facts| {
+        let request = v1::HeartbeatRequest {
+            state: "failed".to_owned(),
+            asked_ms_ago: Some(1_000),
+            ..v1::HeartbeatRequest::default()
+        };
+        facts.verdicts.as_mut().unwrap().nodes[1].heartbeat_request = Some(request);
+    });
+    says(
+        request_fails,
+        Health::Ok,
+        &["do not reduce", "requests work"],
+    );
+    let mark_fails = check("regime", &[Some(40); 3], 180, |facts| {
+        let failed = serde_json::from_value(json!({ "node": "node-2", "error": "denied" }));
+        facts.down.as_mut().unwrap().failed_mark = Some(failed.unwrap());
+    });
+    says(mark_fails, Health::Ok, &["do not reduce", "fails to mark"]);
 }
 
 #[tokio::test]
@@ -308,6 +332,11 @@ fn an_upgrade_that_would_undo_a_setting_is_reported_beforehand() {
     };
     assert_eq!(stored((40, 50), (40, 50)), None);
     assert_eq!(check("kubeadm", &[Some(200)], 180, |_| ()), None);
+    says(
+        stored((200, 180), (200, 180)),
+        Health::Ok,
+        &["node-2, unless you pass --patches"],
+    );
     for pair in [(200, 180), (DAY, 600), (40, 180)] {
         says(stored(pair, pair), Health::Ok, &["an upgrade keeps"]);
     }

@@ -139,6 +139,11 @@ impl Observer {
         }
     }
 
+    /// Whether there are Nodes, and none of them runs the control plane.
+    pub(super) fn is_managed(&self) -> bool {
+        !self.kubelets.is_empty() && !self.kubelets.values().any(|kubelet| kubelet.control_plane)
+    }
+
     /// Discards the samples that a new grace period would not tolerate, and allows a burst of
     /// reads. Kubelets are changed before the grace period is shortened, so those samples are
     /// probably outdated.

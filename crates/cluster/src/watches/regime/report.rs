@@ -14,8 +14,8 @@ use super::controller::Source;
 use super::kubelet::{Kubelet, longest_gap};
 use super::observer::{Flap, Observer};
 use super::{
-    FLAG_SETTLES_WITHIN, FLAPS_MIN, GRACE_DEFAULT_MAX, GRACE_DEFAULT_MIN, GRACE_PERCENT,
-    RECHECK_ABSENT_AFTER, REPORT_FREQUENCY, SAMPLES_MIN,
+    FLAG_SETTLES_WITHIN, FLAGS_ARE_CURRENT, FLAPS_MIN, GRACE_DEFAULT_MAX, GRACE_DEFAULT_MIN,
+    GRACE_PERCENT, RECHECK_ABSENT_AFTER, REPORT_FREQUENCY, SAMPLES_MIN,
 };
 
 /// `nodeLeaseDurationSeconds` for which the report estimates the writes of slow Leases.
@@ -320,7 +320,10 @@ impl Observer {
             .min();
         let samples = oldest.map(|at| format!(" Lease samples are up to {} old.", age(at)));
         let read_at = self.controller.grace.and(self.controller_read_at);
-        let flags = read_at.map(|at| format!(" The flags were read {} ago.", age(at)));
+        let flags = read_at.map(|at| match now.since(at).as_secs() {
+            0..60 => format!(" {FLAGS_ARE_CURRENT} {} ago.", age(at)),
+            _ => format!(" The flags have been unreadable for {}.", age(at)),
+        });
         samples.into_iter().chain(flags).collect()
     }
 

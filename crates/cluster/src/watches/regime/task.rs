@@ -25,7 +25,8 @@ use crate::watches::store::Change;
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// How often the controller managers' flags are read. Proof checks start and stop with them.
 const FLAGS_EVERY: Duration = Duration::from_secs(15);
-/// How often their metrics, which take megabytes, are read while the flags stay the same.
+/// How often their metrics, which take megabytes, are read while the flags stay the same. Also how
+/// often a managed control plane is checked for flags.
 const METRICS_EVERY: Duration = Duration::from_secs(600);
 /// The namespace and label of kubeadm's controller manager pods.
 const CONTROLLER_NAMESPACE: &str = "kube-system";
@@ -166,6 +167,10 @@ impl RegimeTask {
                 if read.grace.is_some() || flags.were_missing {
                     flags.current = read;
                     lock(&self.observer).controller_read_at = Some(now);
+                }
+                let has_none = flags.were_missing && read.grace.is_none();
+                if has_none && lock(&self.observer).is_managed() {
+                    flags.due = now + METRICS_EVERY;
                 }
                 flags.were_missing = read.grace.is_none();
             }

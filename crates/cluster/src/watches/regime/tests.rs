@@ -567,4 +567,8 @@ fn the_evidence_states_its_age() {
     let because = sim.report().because;
     let ages = "40 s. Lease samples are up to 5 min old. The flags were read 7 s ago.";
     assert!(because.ends_with(ages), "{because}");
+    sim.run(60);
+    let because = sim.report().because;
+    assert!(because.ends_with("unreadable for 67 s."), "{because}");
+    assert!(!because.contains(FLAGS_ARE_CURRENT), "{because}");
 }
