@@ -63,7 +63,9 @@ async fn the_reported_round_trip_is_within_30_ms_of_the_path() {
     for path in [0, 80].map(Duration::from_millis) {
         // Each sample has a weight of an eighth, so the earlier ones vanish.
         for number in 0..100 {
-            exchange(&sender, &receiver, number, path).await;
+            // QUIC counts the delay only if the rest is below the link's minimum, so each frame is faster.
+            let jitter = Duration::from_micros(100 - number);
+            exchange(&sender, &receiver, number, path + jitter).await;
         }
         let reported = sender.transport.round_trip().unwrap();
         let expected = path.mul_f64(0.99)..=path + Duration::from_millis(30);
