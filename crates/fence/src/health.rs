@@ -96,7 +96,12 @@ impl Timers {
     /// Fills in [`Health::overdue`] and [`Health::alone_for`].
     pub(crate) fn update(&mut self, now: Duration, facts: &mut Facts) {
         let mut before = std::mem::take(self);
-        if now.saturating_sub(before.last_read) > GAP_MAX || is_exempt(facts) {
+        // swimlet marks dead kubelets during a shared cause, which must not bring their power cut forward.
+        let shares_a_cause = facts.node.ready == Ready::Unknown
+            && facts
+                .leader
+                .is_some_and(|leader| leader.host == Host::SharedCause);
+        if now.saturating_sub(before.last_read) > GAP_MAX || is_exempt(facts) || shares_a_cause {
             before = Self::default();
         }
         self.last_read = now;

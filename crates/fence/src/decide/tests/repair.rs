@@ -32,6 +32,20 @@ fn hung(power: Power) -> Facts {
 }
 
 #[test]
+fn a_marked_nodes_symptom_is_timed_from_the_end_of_its_shared_cause() {
+    for (host, overdue) in [(Host::KubeletDown, true), (Host::SharedCause, false)] {
+        let (mut timers, mut facts) = (crate::health::Timers::default(), hung(Power::On));
+        facts.node.ready = Ready::Unknown;
+        for second in 0..=100 {
+            facts.leader.as_mut().unwrap().host =
+                if second < 50 { host } else { Host::KubeletDown };
+            timers.update(Duration::from_secs(second), &mut facts);
+        }
+        assert_eq!(facts.health.overdue.is_some(), overdue, "{host:?}");
+    }
+}
+
+#[test]
 fn each_guard_alone_keeps_the_power_of_a_running_host_on() {
     fn host(facts: &mut Facts, host: Host) {
         facts.leader.as_mut().unwrap().host = host;
