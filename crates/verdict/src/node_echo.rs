@@ -55,6 +55,12 @@ impl NodeEchoTrack {
         self.unechoed().map(|_| self.first_sent_at)
     }
 
+    /// Since when a request that did not fail has had no echo.
+    pub(crate) fn pending_since(&self) -> Option<Moment> {
+        let sent_at = self.unechoed_since().filter(|_| !self.is_denied);
+        self.open_since.or(sent_at)
+    }
+
     pub(crate) const fn unproven_minor(&self) -> Option<u8> {
         self.unproven_minor
     }

@@ -36,7 +36,7 @@ impl View<'_> {
         if !self.may_ask_through_node(node) || requests.is_denied(self.now) {
             return false;
         }
-        let asked_at = requests.open_since().or(requests.unechoed_since());
+        let asked_at = requests.pending_since();
         let since = asked_at.map(|at| self.after_outages(node, node.doubted_since().at_least(at)));
         let wait = NODE_ECHO_WITHIN.max(2 * self.echoes.through_node.slowest());
         since.is_none_or(|since| self.now.since(since) < wait)

@@ -195,6 +195,12 @@ fn a_mark_waits_two_status_loops_for_the_node_unless_that_route_fails() {
         ],
     );
     let mut scene = ignoring_its_pod();
+    scene.node.node_requests.request(at(10));
+    scene.node.node_requests.fail();
+    assert!(
+        scene.facts().kubelet.may_answer_through_node,
+        "an old failure is no chance"
+    );
     scene.node.ask_through_node(79);
     assert!(scene.facts().kubelet.may_answer_through_node);
 }
