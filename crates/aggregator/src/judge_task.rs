@@ -240,6 +240,9 @@ impl JudgeTask {
         if self.edge.leadership().leads() && self.edge.readiness().is_ready() {
             self.marks.refresh(&self.aggregator, now);
             let regime = Arc::clone(&self.edge.regime().borrow());
+            let grace = regime.rule.grace_s.map(Duration::try_from_secs_f64);
+            self.aggregator
+                .set_in_tree_grace(grace.and_then(Result::ok));
             self.overdue
                 .export(overdue::nodes(&self.aggregator, &regime, now));
         } else {

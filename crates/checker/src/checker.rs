@@ -140,6 +140,12 @@ impl Checker {
         }
     }
 
+    /// Sets how long Kubernetes alone leaves a failed node Ready, if that is longer than by default. A node that
+    /// is marked during a shared cause counts towards it for that long.
+    pub const fn set_in_tree_grace(&mut self, grace: Duration) {
+        self.shared_cause.in_tree_grace = grace;
+    }
+
     /// Sets whether kubelets renew too rarely to show their life within [`GRACE`]. A node without peers
     /// whose requests are refused by both routes may then be marked after that time.
     pub const fn set_slow_leases(&mut self, are_slow: bool) {

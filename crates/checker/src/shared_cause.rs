@@ -11,9 +11,11 @@ const EXCUSED_FOR: Duration = Duration::from_secs(600);
 /// Whether many nodes lack proof of life together.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SharedCause {
+    /// See [`crate::Checker::set_in_tree_grace`].
+    pub(crate) in_tree_grace: Duration,
     is_present: bool,
     have_most_failed: bool,
-    /// Since when each node has been part of it, by index. Its mark does not end the cause.
+    /// Since when each node has been part of it, by index. It stays so until Kubernetes would have marked it.
     members: BTreeMap<usize, Duration>,
 }
 
@@ -34,7 +36,7 @@ impl SharedCause {
             }
             kubelets += 1;
             failed += usize::from(!node.has_proof());
-            let is_recent = |since: &Duration| now.saturating_sub(*since) < EXCUSED_FOR;
+            let is_recent = |since: &Duration| now.saturating_sub(*since) < self.in_tree_grace;
             let remains =
                 node.answers != Held::Never && self.members.get(&index).is_some_and(is_recent);
             if remains || node.may_share_a_cause(through_node) {

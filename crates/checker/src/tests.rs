@@ -185,13 +185,17 @@ fn a_shared_cause_excuses_a_dead_kubelet_only_while_its_pods_may_serve() {
 }
 
 #[test]
-fn a_shared_cause_outlasts_marks_and_excuses_ten_minutes() {
-    let mut run = Run::new();
-    run.cluster.nodes[..3].fill(KUBELET_DEAD);
-    assert_eq!(run.pass(50), []);
-    run.cluster.nodes[0].is_unknown = true;
-    assert_eq!(run.pass(549 + 85), []);
-    assert_eq!(run.pass(1), [Rule::NotLater; 2]);
+fn a_marked_node_shares_its_cause_for_the_grace_period_and_excuses_ten_minutes_at_most() {
+    for (in_tree_grace, excused_until) in [(0, 50), (180, 180), (3_600, 599)] {
+        let mut run = Run::new();
+        run.checker
+            .set_in_tree_grace(Duration::from_secs(in_tree_grace));
+        run.cluster.nodes[..3].fill(KUBELET_DEAD);
+        assert_eq!(run.pass(50), []);
+        run.cluster.nodes[0].is_unknown = true;
+        assert_eq!(run.pass(excused_until - 50 + 85), []);
+        assert_eq!(run.pass(1), [Rule::NotLater; 2], "{in_tree_grace}");
+    }
 }
 
 #[test]

@@ -195,6 +195,11 @@ impl Aggregator {
         self.judge.set_routes(now, node, routes);
     }
 
+    /// Like [`Judge::set_in_tree_grace`].
+    pub const fn set_in_tree_grace(&mut self, grace: Option<Duration>) {
+        self.judge.set_in_tree_grace(grace);
+    }
+
     /// Like [`Judge::set_request_backlog`].
     pub const fn set_request_backlog(&mut self, has_backlog: bool) {
         self.judge.set_request_backlog(has_backlog);

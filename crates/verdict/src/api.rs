@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use swimlet_protocol::Moment;
 
+use crate::constants::SHARED_CAUSE_HOLD_MAX;
 use crate::input::{ApiHealth, WatchHealth};
 use crate::regime::{Regime, RegimeSeen};
 
@@ -18,6 +19,7 @@ pub(crate) struct Api {
     recovered_at: Option<Moment>,
     working_since: Moment,
     regime: RegimeSeen,
+    in_tree_grace: Option<Duration>,
     leases_suffice: bool,
     unsafe_leases_reported: bool,
 }
@@ -31,6 +33,7 @@ impl Api {
             recovered_at: None,
             working_since: now,
             regime: RegimeSeen::default(),
+            in_tree_grace: None,
             leases_suffice: true,
             unsafe_leases_reported: false,
         }
@@ -114,9 +117,16 @@ impl Api {
         self.working_since
     }
 
-    /// Whether the in-tree controller is off, as under KEP-6371.
-    pub(crate) fn is_external(&self) -> bool {
-        self.regime.regime == Some(Regime::External)
+    pub(crate) const fn set_in_tree_grace(&mut self, grace: Option<Duration>) {
+        self.in_tree_grace = grace;
+    }
+
+    /// How long the in-tree controller leaves a silent node Ready. If unknown, that of Leases off.
+    pub(crate) fn in_tree_grace(&self) -> Duration {
+        match self.regime.regime {
+            Some(Regime::External) => Duration::MAX,
+            _ => self.in_tree_grace.unwrap_or(SHARED_CAUSE_HOLD_MAX),
+        }
     }
 
     /// Whether the in-tree controller is slow or off.

@@ -206,6 +206,12 @@ impl Judge {
         self.requester.set_backlog(has_backlog);
     }
 
+    /// Sets the controller manager's `--node-monitor-grace-period`; `None` if it is unknown. A marked node
+    /// counts towards its shared cause for that long.
+    pub const fn set_in_tree_grace(&mut self, grace: Option<Duration>) {
+        self.api.set_in_tree_grace(grace);
+    }
+
     /// Declares that nodes in observe mode get no heartbeat requests. They are then reported as early
     /// as enforce mode could mark them with requests. `default` is the mode of nodes without a policy.
     pub const fn observe_without_requests(&mut self, default: Mode) {

@@ -2,7 +2,7 @@
 
 use swimlet_protocol::Moment;
 
-use crate::constants::{IN_TREE_GRACE, SHARED_CAUSE_AFTER, SHARED_CAUSE_HOLD_MAX};
+use crate::constants::{IN_TREE_GRACE, SHARED_CAUSE_AFTER};
 use crate::facts::Doubt;
 use crate::nodes::Slot;
 use crate::state::{Node, Write};
@@ -75,16 +75,19 @@ fn may_share_a_cause(view: &View<'_>, node: &Node, doubt: Doubt) -> bool {
 /// Whether a marked node counts. Marking dead kubelets does not end their shared cause, which also keeps the
 /// fencer from rebooting them. They count for as long as Kubernetes alone would have left them Ready.
 ///
-/// A follower does not see the cause, so it remembers the dead kubelets that were marked together.
+/// A follower does not see the cause, so it remembers the dead kubelets that were marked together. A mark
+/// that is older than this process may have been one of those, and counts.
 fn still_shares_a_cause(view: &View<'_>, node: &Node, doubt: Doubt, mark: Write) -> bool {
+    let is_inherited = mark.at <= node.first_seen_at();
+    let is_kubelet_down = mark.verdict == Verdict::KubeletDown;
     if view.api.leases_suffice() {
         false
     } else if view.leadership.is_leader() {
-        let is_recent = view.now.since(doubt.since) < SHARED_CAUSE_HOLD_MAX;
-        node.has_shared_a_cause && doubt.host_answers && (is_recent || view.api.is_external())
+        (node.has_shared_a_cause || (is_inherited && is_kubelet_down))
+            && doubt.host_answers
+            && view.now.since(doubt.since) < view.api.in_tree_grace()
     } else {
-        let is_new = mark.at > node.first_seen_at() && view.now.since(mark.at) < IN_TREE_GRACE;
-        mark.verdict == Verdict::KubeletDown && is_new
+        is_kubelet_down && view.now.since(mark.at) < IN_TREE_GRACE
     }
 }
 

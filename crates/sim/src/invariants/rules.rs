@@ -185,6 +185,14 @@ impl Rules {
         let can_write = self.can_write(&interval);
         self.checker
             .set_slow_leases(facts.topology().lease != Topology::default().lease);
+        if has_slow_leases(facts.topology()) {
+            let grace = facts.topology().in_tree_grace.duration();
+            self.checker.set_in_tree_grace(if grace.is_zero() {
+                Duration::MAX
+            } else {
+                grace
+            });
+        }
         let ids = (0..facts.nodes()).map(NodeId);
         let mut nodes: Vec<_> = ids.map(|node| self.node(&interval, node)).collect();
         let sees_echoes = can_write && self.electing_since.is_none();

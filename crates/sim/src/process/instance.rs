@@ -319,6 +319,8 @@ impl Instance {
         }
         if let Some((aggregator, client)) = self.aggregator.as_deref_mut() {
             aggregator.set_request_backlog(client.has_request_backlog());
+            let grace = io.env.topology().in_tree_grace.duration();
+            aggregator.set_in_tree_grace((!grace.is_zero()).then_some(grace));
         }
         while let Some((aggregator, client)) = self.aggregator.as_deref_mut()
             && let Some(node) = client.take_failed_node_request()

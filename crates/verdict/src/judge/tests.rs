@@ -469,8 +469,19 @@ fn marked_nodes_keep_their_shared_cause_for_as_long_as_kubernetes_would_have_lef
             |scene| scene.judge.on_leases_suffice(true),
             |scene| (0..=3).for_each(|number| scene.peer(number).has_shared_a_cause = false),
             run_until_620_s,
+            |scene| scene.judge.set_in_tree_grace(Some(secs(60))),
         ],
     );
+    let restarted = with(&scene, |scene| {
+        for number in 1..=3 {
+            let node = scene.peer(number);
+            node.has_shared_a_cause = false;
+            node.marks.forget();
+            node.marks
+                .show(at(0), Verdict::KubeletDown.reason().unwrap());
+        }
+    });
+    assert!(shares_cause(&restarted), "older marks count");
     run_until_620_s(&mut scene);
     scene.judge.api.set_regime(crate::RegimeSeen {
         regime: Some(crate::Regime::External),
