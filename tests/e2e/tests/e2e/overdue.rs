@@ -9,8 +9,8 @@ use swimlet_rig::eventually;
 use crate::ask::as_admin;
 use crate::proof::leaders_metric;
 
-/// Longer than a status report takes to be overdue (8 minutes), and shorter than the grace period.
-const DEADLINE: Duration = Duration::from_mins(9);
+/// Longer than an echo takes to be overdue (1 minute), and shorter than a status report does.
+const DEADLINE: Duration = Duration::from_mins(3);
 
 /// The kubelet may not use the Node of its new name, but still reviews the proof check's token.
 pub(crate) async fn changed_host_name(world: World) -> World {
@@ -19,9 +19,10 @@ pub(crate) async fn changed_host_name(world: World) -> World {
     assert_eq!(finding(&world).await.unwrap(), None);
     let series = format!("swimlet_heartbeat_overdue_seconds{{overdue_node=\"{name}\"}}");
     // A restart that takes this long fails a check, so that the kubelet is asked for a heartbeat.
+    let earlier = world.heartbeat_requests_to(&node).await;
     node.kubelet().kill().unwrap();
     eventually(SOON, "a heartbeat request", async || {
-        Ok((world.heartbeat_requests_to(&node).await > 0).then_some(()))
+        Ok((world.heartbeat_requests_to(&node).await > earlier).then_some(()))
     })
     .await
     .unwrap();
@@ -29,8 +30,13 @@ pub(crate) async fn changed_host_name(world: World) -> World {
         .unwrap();
 
     let named = eventually(DEADLINE, "doctor and the metric to name it", async || {
-        let is_shown = leaders_metric(&world, &series).await? > 0.0;
-        Ok(finding(&world).await?.filter(|_| is_shown))
+        let (seconds, reason) = (
+            leaders_metric(&world, &series).await,
+            finding(&world).await?,
+        );
+        let is_shown = seconds.as_ref().is_ok_and(|seconds| *seconds > 0.0);
+        anyhow::ensure!(is_shown && reason.is_some(), "{seconds:?}, {reason:?}");
+        Ok(reason)
     });
     let reason = named.await.unwrap();
     eprintln!("{reason}");
