@@ -250,6 +250,10 @@ async fn a_person_sees_through_the_api_server_what_the_leader_holds() {
     assert_eq!(place.ask(&["doctor"]).status.code(), Some(1));
 
     place.kill_aggregator();
+    // Its pod is still Ready, so only the expiry of its Lease rules out a firewall.
+    place.until("the Lease to expire", |place| {
+        words(&place.ask(&["status"])).contains("State Unavailable")
+    });
     let output = place.ask(&["status"]);
     let page = words(&output);
     assert_eq!(output.status.code(), Some(1), "{page}");

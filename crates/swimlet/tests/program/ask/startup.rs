@@ -2,6 +2,8 @@
 
 use std::io::{BufRead, BufReader};
 
+use k8s_openapi::api::core::v1::{ConfigMap, Secret};
+
 use super::*;
 
 /// Sends a request on a connection that stays open, and returns the response's head in lower case.
@@ -19,8 +21,6 @@ fn head(connection: &mut BufReader<TcpStream>, path: &str) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_connection_from_before_the_certificate_serves_v1_afterwards() {
     let mut place = Place::new(43).await;
-    let secrets = Matcher::any().resource("secrets");
-    place.standin.answer_all(secrets, Answer::forbidden("no"));
     let mut command = swimlet(place.folder.path());
     command
         .args(["aggregator", "--cluster-id=test", "--name=node-1"])
@@ -41,7 +41,15 @@ async fn a_connection_from_before_the_certificate_serves_v1_afterwards() {
     assert!(head(connection, "/livez").starts_with("http/1.1 200"));
     assert!(head(connection, "/v1/status").starts_with("http/1.1 503"));
 
-    place.standin.clear_answers();
+    // The aggregator has been waiting for these two, in which it stores its CA.
+    let (client, params) = (place.standin.client().unwrap(), PostParams::default());
+    let empty = json!({ "metadata": { "name": "swimlet-ca" } });
+    let bundle: ConfigMap = serde_json::from_value(empty.clone()).unwrap();
+    let bundles: Api<ConfigMap> = Api::namespaced(client.clone(), NAMESPACE);
+    bundles.create(&params, &bundle).await.unwrap();
+    let secret: Secret = serde_json::from_value(empty).unwrap();
+    let secrets: Api<Secret> = Api::namespaced(client, NAMESPACE);
+    secrets.create(&params, &secret).await.unwrap();
     place.until("the aggregator to respond", |place| {
         place.ask(&["status"]).status.success()
     });
