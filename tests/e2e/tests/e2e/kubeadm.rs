@@ -198,10 +198,12 @@ impl Run {
         let follows = async {
             let restarted = async || Ok((flag(world).await? == wanted).then_some(()));
             eventually(3 * SOON, "the pod to have the flag", restarted).await?;
+            let since = Instant::now();
             let period = minutes.map_or(DEFAULT_GRACE_PERIOD, Duration::from_mins);
             eventually(FOLLOWS_WITHIN, "the leader to follow", async || {
                 let known = leaders_grace_period(world).await?;
                 ensure!(known == period.as_secs_f64(), "it has {known}");
+                eprintln!("kubeadm: the leader followed in {:.1?}", since.elapsed());
                 Ok(Some(()))
             })
             .await
@@ -316,10 +318,14 @@ async fn succeed(world: &World, script: &str) -> Output {
     output
 }
 
+async fn plugin(world: &World, command: &str) -> Result<Value> {
+    let output = shell(world, &format!("kubectl swimlet {command} -o json")).await?;
+    serde_json::from_slice(&output.stdout).with_context(|| format!("{output:?}"))
+}
+
 async fn doctor(world: &World) -> Result<Vec<Value>> {
-    let output = shell(world, "kubectl swimlet doctor -o json").await?;
-    let mut found: Value = serde_json::from_slice(&output.stdout).context(format!("{output:?}"))?;
-    Ok(serde_json::from_value(found["checks"].take())?)
+    let checks = plugin(world, "doctor").await?["checks"].take();
+    Ok(serde_json::from_value(checks)?)
 }
 
 fn expect_check(checks: &[Value], name: &str, health: &str, phrases: &[&str]) -> Result<()> {
@@ -340,13 +346,12 @@ async fn flag(world: &World) -> Result<Option<String>> {
     Ok(words.find_map(|word| word.strip_prefix(FLAG).map(String::from)))
 }
 
-/// The leader needs no token from its own host.
 async fn leaders_grace_period(world: &World) -> Result<Value> {
-    const GET: &str = "exec 3<>/dev/tcp/127.0.0.1/10273; \
-        printf 'GET /v1/status HTTP/1.0\\r\\n\\r\\n' >&3; cat <&3";
-    let response = world.leader().await.shell(GET)?;
-    let (_, body) = response.split_once("\r\n\r\n").context("no response")?;
-    Ok(serde_json::from_str::<Value>(body)?["regime"]["grace_s"].take())
+    let overview = plugin(world, "status").await?;
+    let aggregators = overview["aggregators"].as_array().into_iter().flatten();
+    let mut statuses = aggregators.map(|aggregator| &aggregator["status"]);
+    let leader = statuses.find(|status| status["leads"] == true);
+    Ok(leader.context("no leader")?["regime"]["grace_s"].clone())
 }
 
 /// With Leases off, a kubelet renews its Lease only when it starts.
