@@ -56,30 +56,31 @@ async fn remove_a_stale_drain(cluster: &ControlPlane, admin: &Path) {
     assert_eq!(json!(left), json!(conditions[1..]));
 }
 
+async fn renew(leases: &Api<Lease>, name: &str, second: u32) {
+    let lease = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "spec": {
+        "leaseDurationSeconds": 40,
+        "renewTime": format!("2026-01-01T00:{:02}:{:02}.000000Z", second / 60, second % 60),
+    }});
+    let (params, lease) = (PatchParams::apply("kubelet"), Patch::Apply(lease));
+    leases.patch(name, &params, &lease).await.unwrap();
+}
+
 /// A slow Lease may still have its old duration, and may be renewed while the check runs.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_guides_first_step_lists_the_nodes_with_slow_leases() {
     let cluster = &control_plane().await;
     let client = cluster.client(&User::Admin).await.unwrap();
     let leases = Api::<Lease>::namespaced(client, "kube-node-lease");
-    let renew = async move |name: &str, second: u32| {
-        let lease = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "spec": {
-            "leaseDurationSeconds": 40,
-            "renewTime": format!("2026-01-01T00:{:02}:{:02}.000000Z", second / 60, second % 60),
-        }});
-        let (params, lease) = (PatchParams::apply("kubelet"), Patch::Apply(lease));
-        leases.patch(name, &params, &lease).await.unwrap();
-    };
     for name in ["default", "off", "slow"] {
-        renew(name, 0).await;
+        renew(&leases, name, 0).await;
     }
     let mut kubelets = JoinSet::new();
     kubelets.spawn(async move {
         for second in 1..3_600 {
             tokio::time::sleep(Duration::from_secs(1)).await;
-            renew("default", second).await;
+            renew(&leases, "default", second).await;
             if second % 50 == 6 {
-                renew("slow", second).await;
+                renew(&leases, "slow", second).await;
             }
         }
     });
