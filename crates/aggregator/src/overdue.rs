@@ -10,12 +10,14 @@ use swimlet_cluster::regime::{ECHO_OVERDUE_AFTER, REPORT_OVERDUE_AFTER};
 use swimlet_protocol::{Moment, NodeName};
 use swimlet_roles::Aggregator;
 use swimlet_telemetry::catalogue;
-use swimlet_verdict::{RequestStatus, Verdict};
+use swimlet_verdict::{Regime, RequestStatus, Verdict};
 
 use super::{request_view, view};
 
 /// A series lasts as long as the process, so only this many nodes get their own.
 const SERIES_MAX: usize = 100;
+/// A status report that is seen this soon after a request may have been sent before it.
+const REPORT_LAG: Duration = Duration::from_secs(10);
 /// The label of all further nodes.
 const OTHER: &str = "other";
 
@@ -51,9 +53,20 @@ pub(super) fn nodes<'a>(
 ) -> Vec<(&'a NodeName, Duration)> {
     let judge = aggregator.judge();
     let leases_are_off = regime.kubelets_with_leases_off() * 2 > regime.looked_at;
+    let is_grace_default = match regime.rule.grace_s {
+        Some(seconds) => seconds <= ECHO_OVERDUE_AFTER.as_secs_f64(),
+        None => regime.regime == Some(Regime::Standard),
+    };
+    // Kubernetes would have marked a silent node already.
+    if is_grace_default && !regime.is_external() {
+        return Vec::new();
+    }
     let overdue = |name: &'a NodeName| {
-        let unreported = judge.unreported_for(name).filter(|_| leases_are_off);
-        let silence = silence(request_view::latest(judge, name), unreported, now)?;
+        let (request, unreported) = (
+            request_view::latest(judge, name),
+            judge.unreported_for(name)?,
+        );
+        let silence = silence(request, unreported, leases_are_off, now)?;
         (judge.standing(name)?.verdict == Verdict::Alive).then_some((name, silence))
     };
     let ready = aggregator.nodes().filter(|seen| view::is_ready(seen));
@@ -61,13 +74,25 @@ pub(super) fn nodes<'a>(
 }
 
 /// Returns the known time without a heartbeat, if one is overdue. `unreported` is the time since the
-/// last status report, where that is the only regular heartbeat.
-fn silence(request: RequestStatus, unreported: Option<Duration>, now: Moment) -> Option<Duration> {
+/// last status report, which with Leases off is the only regular heartbeat.
+fn silence(
+    request: RequestStatus,
+    unreported: Duration,
+    leases_are_off: bool,
+    now: Moment,
+) -> Option<Duration> {
+    // A later report shows that only the kubelet's pod watch has stalled.
     let unanswered = match request {
-        RequestStatus::Unanswered { at, counts: true } => now.since(at),
+        RequestStatus::Unanswered { at, .. } if unreported + REPORT_LAG >= now.since(at) => {
+            now.since(at)
+        }
         _ => Duration::ZERO,
     };
-    let unreported = unreported.unwrap_or_default();
+    let unreported = if leases_are_off {
+        unreported
+    } else {
+        Duration::ZERO
+    };
     let is_overdue = unanswered >= ECHO_OVERDUE_AFTER || unreported >= REPORT_OVERDUE_AFTER;
     is_overdue.then(|| unanswered.max(unreported))
 }
@@ -83,20 +108,22 @@ mod tests {
     #[test]
     fn a_late_echo_or_without_leases_a_late_status_report_is_overdue() {
         let now = Moment::ORIGIN + secs(1_000);
-        let asked = |ago, counts| RequestStatus::Unanswered {
+        // A missing echo is no evidence for a mark while the node's checks pass.
+        let asked = |ago| RequestStatus::Unanswered {
             at: now.before(secs(ago)),
-            counts,
+            counts: false,
         };
-        for (request, unreported, expected) in [
-            (asked(59, true), None, None),
-            (asked(60, true), None, Some(60)),
-            (asked(60, true), Some(200), Some(200)),
-            (asked(300, false), Some(200), None),
-            (RequestStatus::NotRequested, Some(460), None),
-            (RequestStatus::NotRequested, Some(480), Some(480)),
+        for (request, unreported, leases_are_off, expected) in [
+            (asked(59), 200, false, None),
+            (asked(60), 200, false, Some(60)),
+            (asked(60), 200, true, Some(200)),
+            (asked(300), 200, true, None),
+            (RequestStatus::NotRequested, 460, true, None),
+            (RequestStatus::NotRequested, 480, true, Some(480)),
+            (RequestStatus::NotRequested, 480, false, None),
         ] {
-            let found = silence(request, unreported.map(secs), now);
-            assert_eq!(found, expected.map(secs), "{request:?}, {unreported:?}");
+            let found = silence(request, secs(unreported), leases_are_off, now);
+            assert_eq!(found, expected.map(secs), "{request:?}, {unreported}");
         }
     }
 
