@@ -98,6 +98,14 @@ pub(crate) async fn kubelet_is_throttled(world: World) -> World {
     assert_eq!(world.serving().await.unwrap().len(), world.nodes.len());
     let kinds = "flowschema,prioritylevelconfiguration";
     kubectl(&world, &["delete", kinds, "one-seat"]).await;
+    // An open request would date the node's next failure too early.
+    eventually(2 * SOON, "the echo through the pod", async || {
+        let pod = world.pod(Role::Agent, &node).await?;
+        let observed = pod.status.and_then(|status| status.observed_generation);
+        Ok((observed == pod.metadata.generation).then_some(()))
+    })
+    .await
+    .unwrap();
     all_pass(&world).await;
     ledger.check(&world, &[]);
     world
