@@ -494,6 +494,7 @@ fn marked_nodes_keep_their_shared_cause_for_as_long_as_kubernetes_would_have_lef
 fn a_follower_remembers_the_dead_kubelets_that_were_marked_together() {
     let mut scene = api_outage();
     scene.judge.on_leases_suffice(false);
+    scene.node_mut().seen.hold = true;
     scene.step_down();
     (1..=3).for_each(|number| {
         scene
