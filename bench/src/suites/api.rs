@@ -384,6 +384,10 @@ struct Neighbour {
 }
 
 impl Neighbour {
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the task belongs to a benchmark, and ends with it"
+    )]
     async fn start(client: Client, beside: &Handle) -> anyhow::Result<Self> {
         let maps: Api<ConfigMap> = Api::default_namespaced(client);
         let map = serde_json::from_value(json!({ "metadata": { "name": NEIGHBOUR } }))?;

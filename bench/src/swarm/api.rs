@@ -1,6 +1,11 @@
 //! A swarm's fake API server and simulated kubelets. They have their own runtime, so that their CPU
 //! time is measured separately.
 
+#![expect(
+    clippy::disallowed_methods,
+    reason = "these tasks belong to a benchmark, and end with it"
+)]
+
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
