@@ -57,7 +57,7 @@ async fn remove_a_stale_drain(cluster: &ControlPlane, admin: &Path) {
 }
 
 async fn renew(leases: &Api<Lease>, name: &str, second: u32) {
-    let lease = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "spec": {
+    let lease = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": {"name": name}, "spec": {
         "leaseDurationSeconds": 40,
         "renewTime": format!("2026-01-01T00:{:02}:{:02}.000000Z", second / 60, second % 60),
     }});
