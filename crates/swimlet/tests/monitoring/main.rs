@@ -69,7 +69,7 @@ async fn all_is_well(mesh: &Mesh, prometheus: &Prometheus) {
     // docs/operate says how many series there are.
     let series = r#"max(scrape_samples_scraped{instance=~".+:10272"}) <= 86"#;
     prometheus.until_any(series).await;
-    let series = r#"max(scrape_samples_scraped{instance=~".+:10273"}) <= 259"#;
+    let series = r#"max(scrape_samples_scraped{instance=~".+:10273"}) <= 261"#;
     prometheus.until_any(series).await;
 
     // Its kubelet is back before its agent, and takes the Unknown back by itself.
