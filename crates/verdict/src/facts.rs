@@ -44,6 +44,9 @@ pub(crate) struct Facts {
     pub(crate) kept_mark: Option<Verdict>,
     /// The kubelet reverted a mark in the last 30 s.
     pub(crate) came_back: bool,
+    /// Peers have found both the agent and the kubelet gone within the grace period. On a thrashing host,
+    /// the agent answers now and then.
+    pub(crate) has_agent_stopped: bool,
     /// The kubelet has announced a shutdown, and has not contradicted that.
     pub(crate) is_shutting_down: bool,
     /// How many nodes failed within a minute of this one.
@@ -101,6 +104,8 @@ impl View<'_> {
             now,
             switches: self.switches,
             kubelet: self.kubelet(node, peers.began),
+            has_agent_stopped: peers.has_lost_agent_and_kubelet
+                || (node.lost_agent_and_kubelet_at).is_younger(now, IN_TREE_GRACE),
             peers,
             doubt: self.doubt(node),
             threshold: node.threshold(now),

@@ -65,6 +65,8 @@ pub(crate) struct Node {
     doubted_since: Option<Moment>,
     /// Whether it has counted towards a shared cause since then.
     pub(crate) has_shared_a_cause: bool,
+    /// When peers last found both its agent and its kubelet gone.
+    pub(crate) lost_agent_and_kubelet_at: Option<Moment>,
     last: LastVerdict,
 }
 
@@ -112,6 +114,7 @@ impl Node {
             marks: Marks::default(),
             doubted_since: None,
             has_shared_a_cause: false,
+            lost_agent_and_kubelet_at: None,
             last: LastVerdict {
                 verdict,
                 rule,
@@ -219,6 +222,7 @@ impl Node {
         let is_new = self.doubted_since.is_none() && since.is_some();
         self.doubted_since = since;
         self.has_shared_a_cause &= since.is_some();
+        self.lost_agent_and_kubelet_at = since.and(self.lost_agent_and_kubelet_at);
         // A change since an old Lease read may predate the loss of proof.
         if is_new && self.case.is_none() && !self.heartbeats.was_read_within(now, HEARTBEAT_LOOK) {
             self.heartbeats.reset_baseline();

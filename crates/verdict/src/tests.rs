@@ -101,6 +101,7 @@ impl Facts {
             marked_as: None,
             kept_mark: None,
             came_back: false,
+            has_agent_stopped: false,
             is_shutting_down: false,
             extent: Extent::One,
             others_live: false,

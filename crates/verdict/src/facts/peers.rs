@@ -155,7 +155,11 @@ impl View<'_> {
             _ => self.sight_of_silence(node, case, rounds),
         };
         let is_hung = is_witnessed && port == Port::AcceptsOnly;
-        let agent_silent_for = self.now.since(node.contact.heard_at().at_least(began));
+        let agent_silent_for = self.now.since(
+            node.contact
+                .heard_at()
+                .at_least(case.opened_at().max(self.listening_since(node))),
+        );
         Peers {
             began,
             agent: if has_left { Agent::Left } else { Agent::Silent },

@@ -22,6 +22,9 @@ impl Judge {
     pub(super) fn evaluate(&mut self, slot: Slot) {
         self.expire(slot);
         let facts = self.view().facts(&self.world.nodes[slot]);
+        if facts.peers.has_lost_agent_and_kubelet {
+            self.world.nodes[slot].lost_agent_and_kubelet_at = Some(self.now);
+        }
         let ruling = rules::judge(&facts);
         self.reconsider(slot, &facts, ruling);
         self.review_pod_mark(slot, &facts, ruling);

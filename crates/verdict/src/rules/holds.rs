@@ -124,14 +124,14 @@ pub(crate) fn node_mark_delay(facts: &Facts, mark: Ruling, delay: Duration) -> O
 /// Keeps a fault of the control plane from emptying every Service: many nodes lack proof of life
 /// together, so the fault is probably not theirs, and their pods may still serve.
 ///
-/// A dead or hung kubelet is held only if its agent shows that containers run, and either the lost API
+/// A dead or hung kubelet is held only if its agent keeps answering, and either the lost API
 /// server explains the failure or too few nodes would be left. A host that is silent to peers and to an
 /// accepted request is never held, and a kubelet that ignores requests for at most ten minutes.
 fn shared_cause(facts: &Facts, limits: &Limits, mark: Ruling) -> bool {
     let may_serve = match mark.verdict {
         Verdict::ApiCutOff => true,
         Verdict::KubeletDown => {
-            !facts.peers.has_lost_agent_and_kubelet
+            !facts.has_agent_stopped
                 && (facts.kubelet.has_host_lost_api || limits.have_most_kubelets_failed)
         }
         _ => mark.rule == Rule::NoPacketAndNoRequest,

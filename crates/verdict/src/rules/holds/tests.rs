@@ -146,7 +146,7 @@ fn a_dead_kubelet_is_held_only_while_its_pods_may_serve() {
     each_prevents(
         &due,
         Due::is_held,
-        &[|due| due.facts.peers.has_lost_agent_and_kubelet = true],
+        &[|due| due.facts.has_agent_stopped = true],
     );
 }
 
