@@ -267,7 +267,8 @@ impl Run {
 
     /// Waits until one check of `doctor` has this health and these phrases, and none has failed.
     async fn reports(&mut self, name: &str, health: &str, phrases: &[&str]) {
-        let found = eventually(SOON, "doctor", async || {
+        // After several kubelet restarts, `doctor` warns of frequent status reports for over a minute.
+        let found = eventually(2 * SOON, "doctor", async || {
             let checks = doctor(&self.world).await?;
             expect_check(&checks, name, health, phrases)?;
             let failed = checks.iter().find(|check| check["health"] == "broken");
