@@ -48,7 +48,7 @@ use tokio::time::Instant;
 use swimlet_fixtures::control_plane::{
     aggregator, apply, base, clients, control_plane, make_pod, metric,
 };
-use swimlet_fixtures::edge::{Running, config, decision, until};
+use swimlet_fixtures::kube_client::{Running, config, decision, until};
 
 const NODES: usize = 5_000;
 /// Other clients that watch all Nodes, as some network plugins do from every node.
@@ -120,28 +120,28 @@ async fn measure() -> Value {
 
     let watches = watch_nodes(&admin, watchers).await;
     // First, because the API server remembers a priority level's demand for minutes.
-    let edge = fall(&cluster, fallen).await;
+    let measured = fall(&cluster, fallen).await;
     let ours = cluster.client(&aggregator()).await.unwrap();
     let bare = bare_loop(&ours, &others[..fell]).await;
     drop(watches);
     let watching = watched_by_a_process(&cluster).await;
-    let (bare, written) = (rate(fell, bare), rate(fell, edge.nodes));
+    let (bare, written) = (rate(fell, bare), rate(fell, measured.nodes));
     json!({
         "nodes": nodes,
         "fell": fell,
         "other_watchers": watchers,
-        "watchers_charged": edge.watchers_charged,
+        "watchers_charged": measured.watchers_charged,
         "rest_s": REST.as_secs(),
-        "seats_at_rest": edge.seats,
-        "queued_for_seats_s": edge.queued_s,
-        "leadership_lost": edge.leadership_lost,
+        "seats_at_rest": measured.seats,
+        "queued_for_seats_s": measured.queued_s,
+        "leadership_lost": measured.leadership_lost,
         "pods_each": PODS_EACH,
-        "all_nodes_written_ms": edge.nodes.as_millis() as u64,
+        "all_nodes_written_ms": measured.nodes.as_millis() as u64,
         "nodes_per_second": written,
         "bare_loop_nodes_per_second": bare,
         "of_the_bare_loop": written / bare,
-        "all_pods_marked_ms": edge.pods.as_millis() as u64,
-        "pods_per_second": rate(pods.len(), edge.pods.saturating_sub(edge.nodes)),
+        "all_pods_marked_ms": measured.pods.as_millis() as u64,
+        "pods_per_second": rate(pods.len(), measured.pods.saturating_sub(measured.nodes)),
         "order": order(&cluster),
         "in_tree": in_tree().await,
         "watching": watching,
@@ -237,23 +237,23 @@ async fn fall(cluster: &ControlPlane, names: &[String]) -> Fell {
     let admin = cluster.client(&User::Admin).await.unwrap();
     let mut config = config("agg-0", Mode::Enforce);
     config.election.timing = Timing::DEFAULT;
-    let mut edge = Running::with_selectors(
+    let mut kube = Running::with_selectors(
         clients(cluster).await,
         config,
         swimlet_cluster::Deadlines::DEFAULT,
         swimlet_cluster::pods::PodSelectors::shipped(),
     );
-    let seen = all_nodes(&mut edge).await;
-    edge.leads().await;
+    let seen = all_nodes(&mut kube).await;
+    kube.leads().await;
     // Discard the inputs from before the election.
-    while edge.inputs.try_recv().is_ok() {}
-    let mut leadership_lost = losses_during(&mut edge, tokio::time::sleep(REST)).await;
+    while kube.inputs.try_recv().is_ok() {}
+    let mut leadership_lost = losses_during(&mut kube, tokio::time::sleep(REST)).await;
     let seats = r#"apiserver_flowcontrol_current_limit_seats{priority_level="swimlet"}"#;
     let seats = metric(&admin, seats).await;
 
     let began = Instant::now();
     for name in names {
-        edge.decide(decision(&seen[name]));
+        kube.decide(decision(&seen[name]));
     }
     let mut left = names.len();
     while left > 0 {
@@ -265,11 +265,11 @@ async fn fall(cluster: &ControlPlane, names: &[String]) -> Fell {
             }
             _ => None,
         };
-        match edge.next("an outcome", pick).await {
+        match kube.next("an outcome", pick).await {
             (_, WriteOutcome::Written) => left -= 1,
             // The write waited too long. Decide again, as the judge would after checking the node again.
             (name, WriteOutcome::Superseded | WriteOutcome::Failed) => {
-                edge.decide(decision(&seen[name.as_str()]));
+                kube.decide(decision(&seen[name.as_str()]));
             }
             (name, other) => panic!("{name}: {other:?}"),
         }
@@ -278,14 +278,14 @@ async fn fall(cluster: &ControlPlane, names: &[String]) -> Fell {
     println!("{} Nodes are marked after {nodes:.1?}", names.len());
     let charged = r#"apiserver_flowcontrol_watch_count_samples_sum{flow_schema="swimlet","#;
     let watchers_charged = metric(&admin, charged).await / names.len() as f64;
-    let stats = edge.handle.stats().pods.clone();
+    let stats = kube.handle.stats().pods.clone();
     let all = (names.len() * PODS_EACH) as u64;
     let marked = until("all pods are marked", async || {
         stats.marked.load(Ordering::Relaxed) >= all
     });
-    leadership_lost += losses_during(&mut edge, marked).await;
+    leadership_lost += losses_during(&mut kube, marked).await;
     let pods = began.elapsed();
-    edge.stopped().await.unwrap();
+    kube.stopped().await.unwrap();
     let queued = "apiserver_flowcontrol_request_wait_duration_seconds_sum";
     let queued = format!(r#"{queued}{{execute="true",flow_schema="swimlet","#);
     Fell {
@@ -299,13 +299,13 @@ async fn fall(cluster: &ControlPlane, names: &[String]) -> Fell {
 }
 
 /// Reads the judge's inputs until `work` ends, and counts the losses of leadership.
-async fn losses_during(edge: &mut Running, work: impl Future<Output = ()>) -> usize {
-    let inputs = stream::poll_fn(|context| edge.inputs.poll_recv(context));
+async fn losses_during(kube: &mut Running, work: impl Future<Output = ()>) -> usize {
+    let inputs = stream::poll_fn(|context| kube.inputs.poll_recv(context));
     let losses = inputs.filter(|input| ready(*input == Input::Leadership(false)));
     losses.take_until(work).count().await
 }
 
-async fn all_nodes(edge: &mut Running) -> BTreeMap<String, NodeSeen> {
+async fn all_nodes(kube: &mut Running) -> BTreeMap<String, NodeSeen> {
     let mut all = BTreeMap::new();
     let nodes = nodes();
     while all.len() < nodes {
@@ -313,7 +313,7 @@ async fn all_nodes(edge: &mut Running) -> BTreeMap<String, NodeSeen> {
             Input::Node(seen) => Some(seen),
             _ => None,
         };
-        let seen = edge.next("every Node", pick).await;
+        let seen = kube.next("every Node", pick).await;
         all.insert(seen.node.name.to_string(), seen);
     }
     all
@@ -350,17 +350,17 @@ async fn bare_loop(client: &Client, names: &[String]) -> Duration {
 /// Counts the pod patches and Events that preceded the last Node patch, from the API server's audit log.
 fn order(cluster: &ControlPlane) -> Value {
     let events = cluster.audit().unwrap();
-    let of_edge = |resource: &str, verb: &str| {
-        let edge = events.iter().filter(|event| {
+    let times_of = |resource: &str, verb: &str| {
+        let requests = events.iter().filter(|event| {
             event.user == aggregator().username()
                 && event.user_agent.starts_with("swimlet")
                 && event.resource == resource
                 && event.verb == verb
                 && event.code < 300
         });
-        edge.map(|event| event.received).collect::<Vec<_>>()
+        requests.map(|event| event.received).collect::<Vec<_>>()
     };
-    let nodes = of_edge("nodes", "patch");
+    let nodes = times_of("nodes", "patch");
     let last_node = nodes.iter().max().copied();
     let before = |others: Vec<Timestamp>| {
         let early = others.iter().filter(|at| Some(**at) < last_node);
@@ -368,8 +368,8 @@ fn order(cluster: &ControlPlane) -> Value {
     };
     json!({
         "nodes": nodes.len(),
-        "pods": before(of_edge("pods", "patch")),
-        "events": before(of_edge("events", "create")),
+        "pods": before(times_of("pods", "patch")),
+        "events": before(times_of("events", "create")),
     })
 }
 
@@ -391,8 +391,8 @@ async fn watch_alone(path: PathBuf) -> Value {
         context: None,
     };
     let clients = Clients::connect(&source).await.unwrap();
-    let mut edge = Running::with_clients(clients, config("agg-1", Mode::Observe));
-    let seen = all_nodes(&mut edge).await;
+    let mut kube = Running::with_clients(clients, config("agg-1", Mode::Observe));
+    let seen = all_nodes(&mut kube).await;
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let kib = |field: &str| {
         let line = status.lines().find(|line| line.starts_with(field)).unwrap();

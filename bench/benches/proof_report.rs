@@ -28,7 +28,7 @@ use kube::{Client, ResourceExt};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use swimlet_fixtures::control_plane::{agent_pod, control_plane_with};
-use swimlet_fixtures::edge::until;
+use swimlet_fixtures::kube_client::until;
 use swimlet_report::{Limit, Run};
 use swimlet_rig::{ControlPlane, NetworkMode, NodeSpec, Options, User};
 use tokio::time::{Instant, sleep};

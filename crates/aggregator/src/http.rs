@@ -53,7 +53,7 @@ pub(crate) struct Sources {
     pub(crate) profile: Profile,
     pub(crate) member: Handle,
     pub(crate) transport: Transport,
-    pub(crate) edge: KubeClientHandle,
+    pub(crate) kube: KubeClientHandle,
     pub(crate) queries: mpsc::Sender<JudgeQuery>,
     /// The stage of a CA rotation in progress.
     pub(crate) ca_rotation: watch::Receiver<Option<String>>,
@@ -80,7 +80,7 @@ impl Sources {
             profile,
             member: aggregator.member.clone(),
             transport: aggregator.transport.clone(),
-            edge: aggregator.edge.clone(),
+            kube: aggregator.edge.clone(),
             queries: aggregator.queries.clone(),
             ca_rotation: watch::Sender::new(None).subscribe(),
             settings: Value::Object(serde_json::Map::new()),
@@ -173,11 +173,11 @@ async fn status(State(sources): State<Sources>) -> Response {
     let certificate = sources.transport.certificate_validity();
     let expires = certificate.until.duration_since(UNIX_EPOCH);
     let head = head(&sources);
-    let pools = sources.edge.pools();
+    let pools = sources.kube.pools();
     let enforced = pools
         .iter()
         .find(|it| it.mode == Mode::Enforce && it.selected > 0);
-    let mode = enforced.map_or(sources.edge.default_mode(), |pool| pool.mode);
+    let mode = enforced.map_or(sources.kube.default_mode(), |pool| pool.mode);
     Json(v1::Status {
         version: head.version,
         name: head.name,
@@ -197,7 +197,7 @@ async fn status(State(sources): State<Sources>) -> Response {
         shared_cause: summary.shared_cause,
         proof: Some(summary.proof),
         silences: summary.silences,
-        regime: regime(&sources.edge.regime().borrow()),
+        regime: regime(&sources.kube.regime().borrow()),
         heartbeat_requests: Some(v1::HeartbeatRequests {
             enabled: request_view::are_enabled(mode, &sources.settings),
             ..summary.requests
@@ -300,14 +300,14 @@ async fn node(State(sources): State<Sources>, NodeParam(name): NodeParam) -> Res
     let members = sources.member.view().await;
     let is_agent = |member: &v1::Member| member.role == "agent" && member.name == name.as_str();
     let member = members.into_iter().find(is_agent);
-    let mode = sources.edge.mode(&name);
+    let mode = sources.kube.mode(&name);
     let query = |reply| JudgeQuery::Node(name, reply);
     let Some(mut report) = query::send(&sources.queries, query).await else {
         return stopped();
     };
     report.member = member;
     report.told_by = sources.identity.name.to_string();
-    report.leads = sources.edge.leadership().leads();
+    report.leads = sources.kube.leadership().leads();
     report.mode = mode.to_string();
     for past in &mut report.past {
         past.by.clone_from(&report.told_by);
@@ -321,7 +321,7 @@ async fn verdicts(State(sources): State<Sources>) -> Response {
 
 async fn election(State(sources): State<Sources>) -> Response {
     let mut view = v1::election::Election::default();
-    view.error = sources.edge.election_error();
+    view.error = sources.kube.election_error();
     Json(view).into_response()
 }
 
@@ -336,7 +336,7 @@ async fn reverts(State(sources): State<Sources>) -> Response {
 
 async fn network(State(sources): State<Sources>) -> Response {
     let name = sources.identity.name.to_string();
-    let leads = sources.edge.leadership().leads();
+    let leads = sources.kube.leadership().leads();
     Json(sources.networks.report(name, leads, Timestamp::now())).into_response()
 }
 
@@ -354,7 +354,7 @@ async fn endpoints(
     let missing =
         access::missing(&reviewer, swimlet_cluster::endpoints::needed_permissions()).await;
     let mut view = v1::endpoints::Endpoints::default();
-    view.has_control_plane_node = sources.edge.has_control_plane_node();
+    view.has_control_plane_node = sources.kube.has_control_plane_node();
     view.missing_rights = missing
         .ok()
         .map(|missing| missing.iter().map(ToString::to_string).collect());
@@ -370,7 +370,7 @@ async fn live(
     let response = live_cache.changes(&sources.queries, after.as_deref(), head);
     match response.await {
         Ok(mut live) => {
-            live.failed_marks = failed_marks(&sources.edge);
+            live.failed_marks = failed_marks(&sources.kube);
             Json(live).into_response()
         }
         Err(LiveError::Stopped) => stopped(),
@@ -381,8 +381,8 @@ async fn live(
     }
 }
 
-fn failed_marks(edge: &KubeClientHandle) -> Vec<FailedMark> {
-    let failures = edge.failed_marks().into_iter().map(|(node, fault)| {
+fn failed_marks(kube: &KubeClientHandle) -> Vec<FailedMark> {
+    let failures = kube.failed_marks().into_iter().map(|(node, fault)| {
         let mut failed = FailedMark::default();
         (failed.node, failed.error) = (node.to_string(), fault.to_string());
         failed
@@ -392,28 +392,28 @@ fn failed_marks(edge: &KubeClientHandle) -> Vec<FailedMark> {
 
 /// Returns this aggregator's own state, for `/v1/live` and `/v1/status`.
 fn head(sources: &Sources) -> Head {
-    let edge = &sources.edge;
-    let regime = edge.regime();
+    let kube = &sources.kube;
+    let regime = kube.regime();
     let regime = regime.borrow();
     Head {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         name: sources.identity.name.to_string(),
         cluster: sources.identity.cluster.to_string(),
-        leads: edge.leadership().leads(),
-        holder: edge.holder().map(|holder| holder.to_string()),
-        mode: edge.default_mode().to_string(),
+        leads: kube.leadership().leads(),
+        holder: kube.holder().map(|holder| holder.to_string()),
+        mode: kube.default_mode().to_string(),
         profile: sources.profile.as_str().to_owned(),
-        paused: edge.pause().map(|reason| reason.to_string()),
-        edge: edge_status(edge),
+        paused: kube.pause().map(|reason| reason.to_string()),
+        edge: kube_status(kube),
         regime: regime.regime.map(|regime| regime.as_str().to_owned()),
         unsafe_leases: regime.unsafe_leases.is_some(),
-        writes: writes(edge),
+        writes: writes(kube),
         ..Head::default()
     }
 }
 
-fn edge_status(edge: &KubeClientHandle) -> v1::EdgeStatus {
-    let readiness = edge.readiness();
+fn kube_status(kube: &KubeClientHandle) -> v1::EdgeStatus {
+    let readiness = kube.readiness();
     v1::EdgeStatus {
         api_answers: readiness.api == ApiHealth::Working,
         nodes_fresh: readiness.watch == WatchHealth::Fresh,
@@ -423,8 +423,8 @@ fn edge_status(edge: &KubeClientHandle) -> v1::EdgeStatus {
     }
 }
 
-fn writes(edge: &KubeClientHandle) -> v1::Writes {
-    let stats = edge.stats();
+fn writes(kube: &KubeClientHandle) -> v1::Writes {
+    let stats = kube.stats();
     v1::Writes {
         written: stats.writer.written.load(Ordering::Relaxed),
         would_write: stats.writer.would_write.load(Ordering::Relaxed),

@@ -60,13 +60,13 @@ pub(crate) struct Sample {
 
 impl Report {
     /// Queues a mark, unless its write had no effect.
-    pub(crate) fn push(&mut self, mark: Mark, edge: &KubeClientHandle) {
+    pub(crate) fn push(&mut self, mark: Mark, kube: &KubeClientHandle) {
         use WriteOutcome::{Conflict, Failed, Gone, Superseded};
         if let Marker::Swimlet(_, Conflict | Failed | Gone | Superseded) = mark.by {
             return;
         }
         if self.marks.len() < NODES_MAX {
-            let boot_id = edge.boot_id(&mark.node).unwrap_or_default();
+            let boot_id = kube.boot_id(&mark.node).unwrap_or_default();
             self.marks.push((mark, boot_id));
         } else {
             self.dropped += 1;
@@ -78,9 +78,9 @@ impl Report {
         &mut self,
         nodes: Vec<NodeRef>,
         judge: &Judge,
-        edge: &KubeClientHandle,
+        kube: &KubeClientHandle,
     ) -> Self {
-        let sample = |node: NodeRef| match edge.boot_id(&node) {
+        let sample = |node: NodeRef| match kube.boot_id(&node) {
             Some(boot_id) => Sample::of(judge, &node, boot_id).map(|sample| (node, Some(sample))),
             None => Some((node, None)),
         };

@@ -39,7 +39,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Task {
     pub(crate) recorder: Arc<Mutex<Recorder>>,
     pub(crate) clock: Clock,
-    pub(crate) edge: KubeClientHandle,
+    pub(crate) kube: KubeClientHandle,
     pub(crate) queries: mpsc::Sender<JudgeQuery>,
     /// Not the client that marks nodes.
     pub(crate) client: Client,
@@ -70,10 +70,10 @@ impl Task {
     async fn repeat<F: Future>(&self, step: impl Fn() -> F) {
         loop {
             sleep(TICK).await;
-            let state = self.edge.readiness();
+            let state = self.kube.readiness();
             let is_current = state.api == ApiHealth::Working && state.watch == WatchHealth::Fresh;
             if is_current
-                && self.edge.leadership().leads()
+                && self.kube.leadership().leads()
                 && AssertUnwindSafe(step()).catch_unwind().await.is_err()
             {
                 warn!("the recorder of incidents panicked; retrying");
@@ -93,7 +93,7 @@ impl Task {
     /// The judge stops reading a node's Lease once it has decided. In observe mode without heartbeat
     /// requests, nothing else would tell a live node from a dead one.
     async fn read_lease(&self) -> Option<()> {
-        let regime = self.edge.regime().borrow().regime;
+        let regime = self.kube.regime().borrow().regime;
         if matches!(regime, Some(Regime::Relaxed | Regime::External)) {
             return None;
         }

@@ -54,8 +54,8 @@ pub(crate) struct Parts {
     pub(crate) member: Handle,
     pub(crate) member_events: mpsc::Receiver<Event>,
     pub(crate) dropped_signs_of_life: DroppedSignsOfLife,
-    pub(crate) edge: KubeClientHandle,
-    pub(crate) edge_events: mpsc::Receiver<JudgeInput>,
+    pub(crate) kube: KubeClientHandle,
+    pub(crate) kube_events: mpsc::Receiver<JudgeInput>,
     pub(crate) waiting_pods: watch::Receiver<Arc<WaitingPods>>,
     pub(crate) queries: mpsc::Receiver<JudgeQuery>,
     pub(crate) subscriber: Subscriber,
@@ -66,8 +66,8 @@ pub(crate) struct JudgeTask {
     member: Handle,
     member_events: mpsc::Receiver<Event>,
     dropped_signs_of_life: DroppedSignsOfLife,
-    edge: KubeClientHandle,
-    edge_events: mpsc::Receiver<JudgeInput>,
+    kube: KubeClientHandle,
+    kube_events: mpsc::Receiver<JudgeInput>,
     waiting_pods: watch::Receiver<Arc<WaitingPods>>,
     queries: mpsc::Receiver<JudgeQuery>,
     subscriber: Subscriber,
@@ -111,8 +111,8 @@ impl JudgeTask {
             member: parts.member,
             member_events: parts.member_events,
             dropped_signs_of_life: parts.dropped_signs_of_life,
-            edge: parts.edge,
-            edge_events: parts.edge_events,
+            kube: parts.kube,
+            kube_events: parts.kube_events,
             waiting_pods: parts.waiting_pods,
             queries: parts.queries,
             subscriber: parts.subscriber,
@@ -132,7 +132,7 @@ impl JudgeTask {
         // difference is this task's own CPU time.
         let mut busy_before = clock::busy();
         loop {
-            for node in self.edge.take_policy_changes() {
+            for node in self.kube.take_policy_changes() {
                 // The routes go first, because a change to enforce mode can cause a mark at once.
                 self.copy_routes(&node.name);
                 self.copy_policy(&node);
@@ -168,7 +168,7 @@ impl JudgeTask {
                 Next::Continue
             }
             next = receive(
-                &mut self.edge_events,
+                &mut self.kube_events,
                 &mut self.member_events,
                 &mut self.queries,
             ) => next,
@@ -212,11 +212,11 @@ impl JudgeTask {
         if now >= self.next_confirmation {
             self.next_confirmation = now + CONFIRM_EVERY;
             self.aggregator
-                .set_lease_holder(&self.edge.holder().unwrap_or_default());
+                .set_lease_holder(&self.kube.holder().unwrap_or_default());
             let judge = self.aggregator.judge();
-            self.edge
+            self.kube
                 .confirm_unreachable(|node| unreachable::is_confirmed(judge, node));
-            self.edge
+            self.kube
                 .confirm_pod_marks(|node| judge.confirms_pod_mark(node));
         }
     }
@@ -227,19 +227,19 @@ impl JudgeTask {
             self.next_gauges = now + GAUGES_EVERY;
             view::export_verdicts(self.aggregator.judge());
             view::export_unreported_and_transient(self.aggregator.judge());
-            view::export_client_stats(self.edge.stats());
-            view::export_pods_pending(&self.edge);
-            view::export_endpoints(&self.edge);
+            view::export_client_stats(self.kube.stats());
+            view::export_pods_pending(&self.kube);
+            view::export_endpoints(&self.kube);
             self.refresh_marks(now);
-            view::export_regime(&self.edge.regime().borrow());
+            view::export_regime(&self.kube.regime().borrow());
             view::export_drops(&self.aggregator, self.member_queue.dropped);
         }
     }
 
     fn refresh_marks(&mut self, now: Moment) {
-        if self.edge.leadership().leads() && self.edge.readiness().is_ready() {
+        if self.kube.leadership().leads() && self.kube.readiness().is_ready() {
             self.marks.refresh(&self.aggregator, now);
-            let regime = Arc::clone(&self.edge.regime().borrow());
+            let regime = Arc::clone(&self.kube.regime().borrow());
             let grace = regime.rule.grace_s.map(Duration::try_from_secs_f64);
             self.aggregator
                 .set_in_tree_grace(grace.and_then(Result::ok));
@@ -250,7 +250,7 @@ impl JudgeTask {
             self.marks = Marks::default();
         }
         metrics::gauge!(catalogue::MARK_NOT_REVERTED).set(self.marks.overdue(now).count() as f64);
-        metrics::gauge!(catalogue::ETCD_ROLLED_BACK).set(f64::from(self.edge.is_rolled_back()));
+        metrics::gauge!(catalogue::ETCD_ROLLED_BACK).set(f64::from(self.kube.is_rolled_back()));
     }
 
     fn feed(&mut self, input: Input) {
@@ -263,7 +263,7 @@ impl JudgeTask {
             _ => None,
         };
         self.aggregator
-            .set_request_backlog(self.edge.has_request_backlog());
+            .set_request_backlog(self.kube.has_request_backlog());
         self.aggregator.handle(self.clock.now(), input);
         if let Some(name) = rerouted {
             self.copy_routes(&name);
@@ -274,13 +274,13 @@ impl JudgeTask {
     }
 
     fn copy_routes(&mut self, node: &NodeName) {
-        let routes = self.edge.router().routes(node);
+        let routes = self.kube.router().routes(node);
         self.aggregator.set_routes(self.clock.now(), node, routes);
     }
 
     /// Gives the judge the policy that the Node store has resolved for a node.
     fn copy_policy(&mut self, node: &NodeRef) {
-        let policy = self.edge.policy(node);
+        let policy = self.kube.policy(node);
         if self.aggregator.judge().policy(node) != policy.as_ref() {
             // Decisions that are still queued were made under the old policy.
             self.drain_outputs();
@@ -300,7 +300,7 @@ impl JudgeTask {
         let now = self.clock.now();
         match query {
             JudgeQuery::Verdicts(reply) => {
-                let _ = reply.send(view::verdicts(self.aggregator.judge(), &self.edge, now));
+                let _ = reply.send(view::verdicts(self.aggregator.judge(), &self.kube, now));
             }
             JudgeQuery::Summary(reply) => {
                 let _ = reply.send(view::summary(&self.aggregator, now));
@@ -316,7 +316,7 @@ impl JudgeTask {
             }
             JudgeQuery::Reverts(reply) => {
                 let mut reverts = Reverts::default();
-                reverts.etcd_rolled_back = self.edge.is_rolled_back();
+                reverts.etcd_rolled_back = self.kube.is_rolled_back();
                 reverts.overdue = self.marks.overdue(now).map(ToString::to_string).collect();
                 let _ = reply.send(reverts);
             }
@@ -324,7 +324,7 @@ impl JudgeTask {
                 let _ = reply.send(Suspect::all(self.aggregator.judge()));
             }
             JudgeQuery::Incidents(nodes, reply) => {
-                let _ = reply.send(self.report.take(nodes, self.aggregator.judge(), &self.edge));
+                let _ = reply.send(self.report.take(nodes, self.aggregator.judge(), &self.kube));
             }
             JudgeQuery::Delayed(reply) => {
                 let names = self
@@ -382,12 +382,12 @@ impl JudgeTask {
                     let took = mark.at.since(decision.at);
                     metrics::histogram!(catalogue::WRITE_TIME).record(took.as_secs_f64());
                 }
-                self.report.push(mark, &self.edge);
+                self.report.push(mark, &self.kube);
             }
-            Input::Edge(JudgeInput::Node(update)) if self.edge.leadership().leads() => {
+            Input::Edge(JudgeInput::Node(update)) if self.kube.leadership().leads() => {
                 let judge = self.aggregator.judge();
                 if let Some(mark) = Mark::by_kubernetes(judge, update, self.clock.now()) {
-                    self.report.push(mark, &self.edge);
+                    self.report.push(mark, &self.kube);
                 }
             }
             _ => {}
@@ -398,28 +398,28 @@ impl JudgeTask {
     /// process was stalled.
     fn drain_outputs(&mut self) {
         if let Some(host) = self.aggregator.take_silent_api_host() {
-            self.edge.leave_api_server(&host);
+            self.kube.leave_api_server(&host);
         }
         while let Some(output) = self.aggregator.poll() {
             match output {
                 Output::Member(input) => self.member_queue.push(input),
                 Output::Decide(decision) => self.decide(*decision),
                 Output::ReadLease(node) => {
-                    if let Err(failed) = self.edge.read_lease(node) {
+                    if let Err(failed) = self.kube.read_lease(node) {
                         self.feed(Input::Edge(*failed));
                     }
                 }
                 Output::RequestHeartbeat(request) => {
-                    if let Err(failed) = self.edge.request_heartbeat(request) {
+                    if let Err(failed) = self.kube.request_heartbeat(request) {
                         self.feed(Input::Edge(*failed));
                     }
                 }
                 Output::StepDown(reason) => {
                     log::step_down(reason);
-                    self.edge.step_down();
+                    self.kube.step_down();
                 }
-                Output::Stand(is_candidate) => self.edge.stand(is_candidate),
-                Output::Suspects(aggregators) => self.edge.suspect(aggregators),
+                Output::Stand(is_candidate) => self.kube.stand(is_candidate),
+                Output::Suspects(aggregators) => self.kube.suspect(aggregators),
                 Output::Round {
                     subjects,
                     verifiers,
@@ -430,11 +430,11 @@ impl JudgeTask {
                 Output::Notice(notice) => {
                     log::notice(&notice);
                     view::count(&notice);
-                    self.edge.notice(&notice);
+                    self.kube.notice(&notice);
                 }
             }
         }
-        let router = self.edge.router();
+        let router = self.kube.router();
         for node in router.take_failed() {
             self.aggregator.fail_node_request(&node);
         }
@@ -467,7 +467,7 @@ impl JudgeTask {
         self.history.record_decision(self.clock.now(), &decision);
         self.notify(|| Activity::Decided(Box::new(decision.clone())));
         let submission = Submission::of(self.aggregator.judge(), decision);
-        if let Err(failed) = self.edge.submit(submission) {
+        if let Err(failed) = self.kube.submit(submission) {
             self.feed(Input::Edge(*failed));
         }
     }
@@ -494,12 +494,12 @@ impl MemberQueue {
 /// Receives from the three channels fairly, so that neither a list of all Nodes nor a burst of mesh
 /// events starves the others. Never returns once all are closed.
 async fn receive(
-    edge: &mut mpsc::Receiver<JudgeInput>,
+    kube: &mut mpsc::Receiver<JudgeInput>,
     member: &mut mpsc::Receiver<Event>,
     queries: &mut mpsc::Receiver<JudgeQuery>,
 ) -> Next {
     tokio::select! {
-        Some(input) = edge.recv() => Next::Input(Input::Edge(input)),
+        Some(input) = kube.recv() => Next::Input(Input::Edge(input)),
         Some(event) = member.recv() => Next::Input(Input::Member(event)),
         Some(query) = queries.recv() => Next::Query(query),
         else => std::future::pending().await,

@@ -105,7 +105,7 @@ impl Spec {
             host: config.host.clone(),
             profile: config.profile,
             node_mark_delay: config.node_mark_delay,
-            edge: edge_config(config),
+            edge: kube_client_config(config),
             heartbeat_requests: config.heartbeat_requests,
             clients,
             subscriber: Subscriber::default(),
@@ -144,8 +144,8 @@ pub struct Aggregator {
     /// Its Kubernetes client.
     pub edge: KubeClientHandle,
     /// Stops the Kubernetes client, which releases the Lease.
-    edge_stop: CancellationToken,
-    edge_done: CancellationToken,
+    kube_stop: CancellationToken,
+    kube_done: CancellationToken,
     queries: mpsc::Sender<JudgeQuery>,
     /// That of nodes without a policy.
     node_mark_delay: Duration,
@@ -210,8 +210,8 @@ pub async fn run(
     let record = record_incidents(&sources, &reviewer, &config, &mut tasks);
     let auth = Authorizer::new(reviewer, config.lease_namespace.clone());
     v1.set(http::router(sources, auth));
-    let (edge, member) = (aggregator.edge.clone(), aggregator.member.clone());
-    tasks.spawn_until_stop("readiness", update_readiness(edge, member, readiness));
+    let (kube, member) = (aggregator.edge.clone(), aggregator.member.clone());
+    tasks.spawn_until_stop("readiness", update_readiness(kube, member, readiness));
     let drain = || async {
         tokio::join!(record.stop(), aggregator.stop());
     };
@@ -228,7 +228,7 @@ fn record_incidents(
     let task = Arc::new(incidents::Task {
         recorder: Arc::clone(&sources.recorder),
         clock: sources.member.clock(),
-        edge: sources.edge.clone(),
+        kube: sources.kube.clone(),
         queries: sources.queries.clone(),
         client: client.clone(),
         store: incidents::Store::new(client.clone(), &config.lease_namespace).into(),
@@ -252,7 +252,7 @@ fn monitor_networks(
             bind: hosts.map(|it| (it.ip(), ports.quic()).into()).collect(),
             revocations: aggregator.transport.revocations().clone(),
             member: aggregator.member.clone(),
-            edge: aggregator.edge.clone(),
+            kube: aggregator.edge.clone(),
             cluster,
             publisher,
         };
@@ -330,24 +330,24 @@ async fn assemble_with(
     let member = started.handle;
     let always_asks = spec.heartbeat_requests == HeartbeatRequests::Always;
     let mode_without_requests = (!always_asks).then_some(spec.edge.mode);
-    let (edge, handle, edge_events) = KubeClient::new(spec.clients, spec.edge);
-    let mut edge = edge
+    let (kube, handle, kube_events) = KubeClient::new(spec.clients, spec.edge);
+    let mut kube = kube
         .with_policy_defaults(spec.profile, spec.node_mark_delay)
         .with_heartbeat_requests(spec.heartbeat_requests)
         .with_routes(optional.node_requests)
         .with_presence_callback(revoke_deleted(started.transport.revocations().clone()));
-    let pod_network = optional.pod_network.then(|| edge.monitor_pod_network());
+    let pod_network = optional.pod_network.then(|| kube.monitor_pod_network());
     if optional.endpoints {
-        edge.mark_endpoints();
+        kube.mark_endpoints();
     }
     if let Some(name) = optional.mode_config_map {
-        edge.follow_mode(name.to_string(), spec.profile, spec.node_mark_delay);
+        kube.follow_mode(name.to_string(), spec.profile, spec.node_mark_delay);
     }
-    let waiting_pods = edge.watch_waiting_pods(optional.pod_selectors);
-    let edge_stop = CancellationToken::new();
-    let edge_done = CancellationToken::new();
-    let run_edge = run_edge(edge, edge_stop.clone(), edge_done.clone());
-    tasks.spawn("Kubernetes client", run_edge);
+    let waiting_pods = kube.watch_waiting_pods(optional.pod_selectors);
+    let kube_stop = CancellationToken::new();
+    let kube_done = CancellationToken::new();
+    let running = run_kube_client(kube, kube_stop.clone(), kube_done.clone());
+    tasks.spawn("Kubernetes client", running);
     let (queries, queries_receiver) = mpsc::channel(QUERIES_MAX);
     let judge_config = JudgeConfig {
         profile: spec.profile,
@@ -364,8 +364,8 @@ async fn assemble_with(
         member: member.clone(),
         member_events: started.events,
         dropped_signs_of_life: started.transport.dropped_signs_of_life().clone(),
-        edge: handle.clone(),
-        edge_events,
+        kube: handle.clone(),
+        kube_events,
         waiting_pods,
         queries: queries_receiver,
         subscriber: spec.subscriber,
@@ -375,8 +375,8 @@ async fn assemble_with(
         member,
         transport: started.transport,
         edge: handle,
-        edge_stop,
-        edge_done,
+        kube_stop,
+        kube_done,
         queries,
         node_mark_delay: spec.node_mark_delay,
     };
@@ -407,14 +407,14 @@ impl Aggregator {
 
     /// Stops writing and releases the Lease, then leaves the mesh.
     pub async fn stop(self) {
-        self.edge_stop.cancel();
+        self.kube_stop.cancel();
         // In parallel, so that an unresponsive API server cannot prevent a graceful leave.
         let leave = start::leave(&self.member, self.transport);
-        tokio::join!(self.edge_done.cancelled(), leave);
+        tokio::join!(self.kube_done.cancelled(), leave);
     }
 }
 
-fn edge_config(config: &AggregatorConfig) -> KubeClientConfig {
+fn kube_client_config(config: &AggregatorConfig) -> KubeClientConfig {
     let ca = match &config.certificate {
         AggregatorCertificate::Files(_) => None,
         AggregatorCertificate::Authority { secret, .. } => Some(secret.clone()),
@@ -445,18 +445,18 @@ fn revoke_deleted(revocations: Revocations) -> PresenceCallback {
 }
 
 /// Runs the Kubernetes client until `stop`. Cancels `done` once it has released the Lease.
-async fn run_edge(edge: KubeClient, stop: CancellationToken, done: CancellationToken) {
-    if let Err(error) = edge.run(stop).await {
+async fn run_kube_client(kube: KubeClient, stop: CancellationToken, done: CancellationToken) {
+    if let Err(error) = kube.run(stop).await {
         error!(%error, "the Kubernetes client failed");
     }
     done.cancel();
 }
 
 /// Keeps `/readyz` up to date, and logs each change of the Kubernetes client's readiness.
-async fn update_readiness(mut edge: KubeClientHandle, member: Handle, readiness: Readiness) {
+async fn update_readiness(mut kube: KubeClientHandle, member: Handle, readiness: Readiness) {
     let mut logged = None;
     loop {
-        let state = edge.readiness();
+        let state = kube.readiness();
         readiness.set("api", state.is_ready());
         readiness.set("mesh", member.knows_others().await);
         if logged.as_ref() != Some(&state) {
@@ -468,7 +468,7 @@ async fn update_readiness(mut edge: KubeClientHandle, member: Handle, readiness:
             logged = Some(state);
         }
         tokio::select! {
-            () = edge.readiness_changed() => {}
+            () = kube.readiness_changed() => {}
             () = tokio::time::sleep(READINESS_EVERY) => {}
         }
     }

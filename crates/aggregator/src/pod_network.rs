@@ -37,7 +37,7 @@ pub(crate) struct Monitor {
     pub(crate) bind: Vec<SocketAddr>,
     pub(crate) revocations: Revocations,
     pub(crate) member: Handle,
-    pub(crate) edge: KubeClientHandle,
+    pub(crate) kube: KubeClientHandle,
     pub(crate) cluster: PodNetwork,
     pub(crate) publisher: Publisher,
 }
@@ -57,7 +57,7 @@ impl Monitor {
     /// Monitors whenever this aggregator is the leader. Never returns.
     pub(crate) async fn run(mut self) {
         loop {
-            while !self.edge.leadership().leads() {
+            while !self.kube.leadership().leads() {
                 sleep(LEADERSHIP_POLL).await;
             }
             let result = AssertUnwindSafe(self.lead()).catch_unwind().await;
@@ -90,7 +90,7 @@ impl Monitor {
         };
         let (mut refresh, mut renewal) = (interval(REFRESH_INTERVAL), interval(RENEWAL_INTERVAL));
         refresh.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        while self.edge.leadership().leads() {
+        while self.kube.leadership().leads() {
             tokio::select! {
                 change = term.leader.next() => {
                     log(&change.context("the endpoint for probes stopped")?);
@@ -110,7 +110,7 @@ impl Monitor {
     /// Returns whether the roster is current. While it is not, no condition changes.
     async fn update_roster(&self, term: &mut Term) -> bool {
         let roster = self.cluster.roster();
-        let Some(roster) = roster.filter(|_| self.edge.readiness().is_ready()) else {
+        let Some(roster) = roster.filter(|_| self.kube.readiness().is_ready()) else {
             // A stale address would look unreachable, so no node is checked meanwhile.
             for pod in term.pods.values_mut().filter(|pod| pod.host_answers) {
                 pod.host_answers = false;

@@ -37,7 +37,7 @@ pub(crate) struct Summary {
 }
 
 /// Builds the response of `/v1/verdicts`.
-pub(super) fn verdicts(judge: &Judge, edge: &KubeClientHandle, now: Moment) -> v1::Verdicts {
+pub(super) fn verdicts(judge: &Judge, kube: &KubeClientHandle, now: Moment) -> v1::Verdicts {
     let names = |nodes: Vec<NodeRef>| {
         let mut names: Vec<_> = nodes.iter().map(|node| node.name.to_string()).collect();
         names.sort_unstable();
@@ -49,7 +49,7 @@ pub(super) fn verdicts(judge: &Judge, edge: &KubeClientHandle, now: Moment) -> v
         seen_of: brakes.seen.of,
         brakes: tripped_breakers(&brakes),
         nodes: judge.standings().map(|s| standing(judge, s, now)).collect(),
-        pods_pending: edge.pods_pending().map(names),
+        pods_pending: kube.pods_pending().map(names),
     }
 }
 
@@ -284,16 +284,16 @@ pub(crate) fn export_client_stats(stats: &KubeClientStats) {
 }
 
 /// Exports how many failed nodes still have Ready pods.
-pub(crate) fn export_pods_pending(edge: &KubeClientHandle) {
-    let nodes = edge.pods_pending().map_or(0, |nodes| nodes.len());
+pub(crate) fn export_pods_pending(kube: &KubeClientHandle) {
+    let nodes = kube.pods_pending().map_or(0, |nodes| nodes.len());
     metrics::gauge!(catalogue::PODS_PENDING).set(nodes as f64);
 }
 
 /// Exports the counters of the endpoint marker.
-pub(crate) fn export_endpoints(edge: &KubeClientHandle) {
-    metrics::counter!(catalogue::ENDPOINTS_MARKED).absolute(edge.endpoints_marked());
+pub(crate) fn export_endpoints(kube: &KubeClientHandle) {
+    metrics::counter!(catalogue::ENDPOINTS_MARKED).absolute(kube.endpoints_marked());
     metrics::counter!(catalogue::QUEUE_DROPS, "queue" => "endpoints")
-        .absolute(edge.endpoint_queue_drops());
+        .absolute(kube.endpoint_queue_drops());
 }
 
 /// Exports the heartbeat configuration and the rate of Lease renewals.

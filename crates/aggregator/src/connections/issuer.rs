@@ -52,7 +52,7 @@ type ListResult = (NodeRef, Result<Listing, Fault>);
 
 pub(super) struct Issuer {
     queries: mpsc::Sender<JudgeQuery>,
-    edge: KubeClientHandle,
+    kube: KubeClientHandle,
     clock: Clock,
     default_delay: Duration,
     client: kube::Client,
@@ -70,7 +70,7 @@ impl Issuer {
     pub(super) fn new(aggregator: &Aggregator, client: kube::Client, ledger: SharedLedger) -> Self {
         Self {
             queries: aggregator.queries.clone(),
-            edge: aggregator.edge.clone(),
+            kube: aggregator.edge.clone(),
             clock: aggregator.member.clock(),
             default_delay: aggregator.node_mark_delay,
             client,
@@ -99,8 +99,8 @@ impl Issuer {
     /// Returns when the next refresh is due.
     async fn refresh(&mut self) -> Result<Moment> {
         let now = self.clock.now();
-        let term = self.edge.leadership().remaining();
-        let Some(term) = term.filter(|_| self.edge.readiness().is_ready()) else {
+        let term = self.kube.leadership().remaining();
+        let Some(term) = term.filter(|_| self.kube.readiness().is_ready()) else {
             // The pods of a marked node may be gone by the end of an API outage.
             self.cases
                 .retain(|_, it| term.is_some() && it.suspect.unknown.is_some());
@@ -141,10 +141,10 @@ impl Issuer {
             .cases
             .values()
             .filter_map(|case| self.outage(case, now));
-        let exists = |node: &NodeName| self.edge.find_node(node).is_some();
+        let exists = |node: &NodeName| self.kube.find_node(node).is_some();
         let outages = outages.collect();
         // A deleted Node has no policy left, so a change to observe mode stops its order too.
-        let is_stopped = self.edge.pause().is_some() || self.edge.is_mode_lowered();
+        let is_stopped = self.kube.pause().is_some() || self.kube.is_mode_lowered();
         let outages = self.last_orders.complete(outages, exists, is_stopped, now);
         let valid_for = term.min(interval + REFRESH_SLACK);
         self.ledger.lock().update_outages(now, outages, valid_for);
@@ -159,7 +159,7 @@ impl Issuer {
     }
 
     fn node_mark_delay(&self, node: &NodeRef) -> Duration {
-        let policy = self.edge.policy(node);
+        let policy = self.kube.policy(node);
         policy.map_or(self.default_delay, |it| it.node_mark_delay)
     }
 
@@ -167,8 +167,8 @@ impl Issuer {
         let node = &case.suspect.node;
         let controls = Controls {
             node_mark_delay: self.node_mark_delay(node),
-            is_paused: self.edge.pause().is_some(),
-            is_enforced: self.edge.mode(&node.name) == Mode::Enforce,
+            is_paused: self.kube.pause().is_some(),
+            is_enforced: self.kube.mode(&node.name) == Mode::Enforce,
         };
         case.outage(controls, now, Timestamp::now())
     }
@@ -186,7 +186,7 @@ impl Issuer {
         let (failures, case) = due.min_by_key(|it| (it.0, Reverse(it.1.suspect.silent_since)))?;
         case.addresses = Addresses::Listing { failures };
         let (client, node) = (self.client.clone(), case.suspect.node.clone());
-        let is_control_plane = self.edge.is_control_plane(&node);
+        let is_control_plane = self.kube.is_control_plane(&node);
         let list = async move {
             let listing = list(client, &node, is_control_plane).await;
             (node, listing)
@@ -197,8 +197,8 @@ impl Issuer {
     fn finish_list(&mut self, (node, listing): ListResult) {
         let of_nodes = self
             .node_addresses
-            .get_or_insert_with(|| self.edge.node_addresses());
-        let selectors = self.edge.pod_selectors();
+            .get_or_insert_with(|| self.kube.node_addresses());
+        let selectors = self.kube.pod_selectors();
         let waits = |pod: &Pod| selectors.waits(pod.labels(), pod.annotations());
         if let Some(case) = self.cases.get_mut(&node.uid)
             && let Addresses::Listing { failures } = case.addresses

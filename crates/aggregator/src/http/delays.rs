@@ -17,7 +17,7 @@ pub(super) async fn list(State(sources): State<Sources>) -> Response {
         return stopped();
     };
     let mut delays = Delays::default();
-    (delays.leads, delays.nodes) = (sources.edge.leadership().leads(), nodes);
+    (delays.leads, delays.nodes) = (sources.kube.leadership().leads(), nodes);
     Json(delays).into_response()
 }
 

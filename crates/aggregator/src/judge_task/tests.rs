@@ -6,11 +6,11 @@ use super::*;
 #[tokio::test]
 async fn a_busy_channel_does_not_starve_the_others() {
     const EACH: usize = 200;
-    let (edge, mut edge_events) = mpsc::channel(EACH);
+    let (kube, mut kube_events) = mpsc::channel(EACH);
     let (member, mut member_events) = mpsc::channel(EACH);
     let (query_sender, mut queries) = mpsc::channel(EACH);
     for _ in 0..EACH {
-        edge.try_send(JudgeInput::NodesListed).unwrap();
+        kube.try_send(JudgeInput::NodesListed).unwrap();
         let by = MemberKey(1);
         member.try_send(Event::Refused { by }).unwrap();
         let (reply, _) = oneshot::channel();
@@ -21,7 +21,7 @@ async fn a_busy_channel_does_not_starve_the_others() {
     }
     let (mut inputs, mut events, mut queried) = (0, 0, 0);
     for _ in 0..EACH {
-        match receive(&mut edge_events, &mut member_events, &mut queries).await {
+        match receive(&mut kube_events, &mut member_events, &mut queries).await {
             Next::Input(Input::Edge(_)) => inputs += 1,
             Next::Input(Input::Member(_)) => events += 1,
             Next::Query(_) => queried += 1,

@@ -8,7 +8,7 @@ use swimlet_rig::{ControlPlane, User};
 
 use crate::{and, refusal};
 use swimlet_fixtures::control_plane::{agent_pod, aggregator, control_plane, make_running};
-use swimlet_fixtures::edge::until;
+use swimlet_fixtures::kube_client::until;
 
 /// The heartbeat toleration after a request, and one that a node's taint can match.
 fn tolerations() -> [Value; 3] {

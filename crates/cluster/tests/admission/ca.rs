@@ -5,7 +5,7 @@ use kube::api::{Api, PostParams};
 use serde_json::{Value, from_value, json};
 use swimlet_cluster::TrustStore;
 use swimlet_fixtures::control_plane::{clients, control_plane};
-use swimlet_fixtures::edge::until;
+use swimlet_fixtures::kube_client::until;
 
 use crate::refusal;
 

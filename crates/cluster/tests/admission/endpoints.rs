@@ -7,7 +7,7 @@ use kube::{Client, ResourceExt};
 use serde_json::{Value, from_value, json};
 use swimlet_cluster::Mode;
 use swimlet_fixtures::control_plane::{clients, control_plane};
-use swimlet_fixtures::edge::{Running, config, decision, until};
+use swimlet_fixtures::kube_client::{Running, config, decision, until};
 use swimlet_rig::User;
 
 use crate::{and, make_node_and_pod, node, pod, refusal};
@@ -241,11 +241,11 @@ async fn a_slice_of_1000_endpoints_is_confined_and_can_be_marked() {
         .await
         .unwrap();
 
-    let mut edge = Running::with_clients(ours, config("agg-0", Mode::Enforce));
-    let seen = edge.last_seen("a").await;
-    edge.last_seen("b").await;
-    edge.leads().await;
-    edge.write(&decision(&seen)).await;
+    let mut kube = Running::with_clients(ours, config("agg-0", Mode::Enforce));
+    let seen = kube.last_seen("a").await;
+    kube.last_seen("b").await;
+    kube.leads().await;
+    kube.write(&decision(&seen)).await;
     let expected = change_at(&web, 999, &cleared());
     let slices = Api::<EndpointSlice>::default_namespaced(admin);
     until("the patch is sent", async || {

@@ -24,7 +24,7 @@ use kube::{Client, core::Status};
 use serde_json::{Value, json};
 use swimlet_cluster::Mode;
 use swimlet_fixtures::control_plane::{aggregator, clients, control_plane};
-use swimlet_fixtures::edge::{Running, condition, config, decision, until};
+use swimlet_fixtures::kube_client::{Running, condition, config, decision, until};
 use swimlet_rig::{ControlPlane, User};
 
 const THEN: &str = "2026-01-02T03:04:05Z";
@@ -446,18 +446,18 @@ async fn very_large_nodes_and_pods_can_still_be_marked() {
     let bare = serde_json::from_value(bare).unwrap();
     nodes.create(&PostParams::default(), &bare).await.unwrap();
 
-    let mut edge = Running::with_clients(clients(&cluster).await, config("agg-0", Mode::Enforce));
+    let mut kube = Running::with_clients(clients(&cluster).await, config("agg-0", Mode::Enforce));
     let mut seen = Vec::new();
     while seen.len() < 2 {
-        let node = edge.next("a Node", |input| match input {
+        let node = kube.next("a Node", |input| match input {
             swimlet_verdict::Input::Node(seen) => Some(seen),
             _ => None,
         });
         seen.push(node.await);
     }
-    edge.leads().await;
+    kube.leads().await;
     for node in &seen {
-        edge.write(&decision(node)).await;
+        kube.write(&decision(node)).await;
     }
     for name in ["p", "leaving"] {
         until("the pod is marked", async || {
@@ -466,7 +466,7 @@ async fn very_large_nodes_and_pods_can_still_be_marked() {
         })
         .await;
     }
-    edge.stopped().await.unwrap();
+    kube.stopped().await.unwrap();
 }
 
 /// A Node with 50 images of five names each, and 300 conditions, labels and annotations.

@@ -3,7 +3,7 @@
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use serde_json::{Value, from_value, json};
 use swimlet_fixtures::control_plane::{clients, control_plane};
-use swimlet_fixtures::edge::until;
+use swimlet_fixtures::kube_client::until;
 use swimlet_policy::NodeLivenessPolicy;
 use swimlet_rig::User;
 

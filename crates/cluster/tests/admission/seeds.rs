@@ -7,7 +7,7 @@ use kube::api::{Api, DeleteParams, Patch, PatchParams};
 use serde_json::{Value, json};
 use swimlet_cluster::writes::seeds::{self, SEEDS};
 use swimlet_fixtures::control_plane::{clients, control_plane, make_running};
-use swimlet_fixtures::edge::until;
+use swimlet_fixtures::kube_client::until;
 use swimlet_rig::User;
 use tokio::sync::watch;
 use tokio::task::JoinSet;

@@ -14,57 +14,57 @@ use crate::support::{
     USER_AGENT, assert_read_back, dead_node, objects, our_requests, reached, request_to,
     short_lease, value,
 };
-use swimlet_fixtures::edge::{Running, config, decision, until};
+use swimlet_fixtures::kube_client::{Running, config, decision, until};
 
 /// The patch may have been applied, and only the Node can show that.
 pub(crate) async fn the_node_is_read_back_after_an_html_response_to_its_patch(server: Server) {
     dead_node(&server, "a", &[]).await;
-    let mut edge = Running::start(server.config(), config("agg-0", Mode::Enforce));
-    let seen = edge.node("a").await;
-    edge.leads().await;
+    let mut kube = Running::start(server.config(), config("agg-0", Mode::Enforce));
+    let seen = kube.node("a").await;
+    kube.leads().await;
     let html = Answer::html(StatusCode::OK);
-    assert_read_back(&server, &mut edge, &seen, Some(html)).await;
-    edge.write(&decision(&seen)).await;
+    assert_read_back(&server, &mut kube, &seen, Some(html)).await;
+    kube.write(&decision(&seen)).await;
 }
 
 pub(crate) async fn without_a_valid_token_no_node_is_marked(server: Server) {
     dead_node(&server, "a", &[]).await;
-    let mut edge = Running::start(server.config(), short_lease());
-    let seen = edge.node("a").await;
-    edge.leads().await;
+    let mut kube = Running::start(server.config(), short_lease());
+    let seen = kube.node("a").await;
+    kube.leads().await;
     server.answer_all(
         Matcher::any().user_agent(USER_AGENT),
         Answer::unauthorized(),
     );
-    let handle = edge.handle.clone();
+    let handle = kube.handle.clone();
     until("leadership has expired", async || {
         !handle.leadership().leads()
     })
     .await;
-    edge.decide(decision(&seen));
-    assert_eq!(edge.outcome().await, WriteOutcome::Failed);
+    kube.decide(decision(&seen));
+    assert_eq!(kube.outcome().await, WriteOutcome::Failed);
     server.clear_answers();
-    edge.leads().await;
-    edge.write(&decision(&seen)).await;
+    kube.leads().await;
+    kube.write(&decision(&seen)).await;
 }
 
 pub(crate) async fn an_expired_list_is_restarted(server: Server) {
     dead_node(&server, "a", &[]).await;
     server.answer_next(1, request_to(Verb::List, "nodes"), Answer::gone());
-    let mut edge = Running::start(server.config(), config("agg-0", Mode::Observe));
-    edge.next("the end of the list", |input| {
+    let mut kube = Running::start(server.config(), config("agg-0", Mode::Observe));
+    kube.next("the end of the list", |input| {
         (input == Input::NodesListed).then_some(())
     })
     .await;
-    assert_eq!(edge.last_seen("a").await.node.name.as_str(), "a");
+    assert_eq!(kube.last_seen("a").await.node.name.as_str(), "a");
     assert_eq!(our_requests(&server, "nodes", "", Verb::List).len(), 2);
 }
 
 pub(crate) async fn a_broken_watch_resumes_without_a_new_list(server: Server) {
     dead_node(&server, "a", &[]).await;
     let client = server.client().unwrap();
-    let mut edge = Running::start(server.config(), config("agg-0", Mode::Observe));
-    edge.next("a fresh Node cache", |input| {
+    let mut kube = Running::start(server.config(), config("agg-0", Mode::Observe));
+    kube.next("a fresh Node cache", |input| {
         (input == Input::NodeWatch(WatchHealth::Fresh)).then_some(())
     })
     .await;
@@ -82,17 +82,17 @@ pub(crate) async fn a_broken_watch_resumes_without_a_new_list(server: Server) {
     let node = serde_json::from_value(node).unwrap();
     nodes.create(&PostParams::default(), &node).await.unwrap();
     next.release();
-    edge.node("b").await;
-    assert_eq!(value(&edge.handle.stats().watch.lists), 1);
+    kube.node("b").await;
+    assert_eq!(value(&kube.handle.stats().watch.lists), 1);
 }
 
 pub(crate) async fn a_silent_control_plane_node_moves_the_watches_and_is_no_outage(server: Server) {
     dead_node(&server, "a", &[]).await;
     let config = config("agg-0", Mode::Enforce);
     let clients = Clients::from_config(server.config()).unwrap();
-    let mut edge = Running::with_heartbeats(clients, config, HeartbeatRequests::Always);
-    let seen = edge.node("a").await;
-    edge.leads().await;
+    let mut kube = Running::with_heartbeats(clients, config, HeartbeatRequests::Always);
+    let seen = kube.node("a").await;
+    kube.leads().await;
     let watches = |resource| our_requests(&server, resource, "", Verb::Watch).len();
     until("the watches are open", async || {
         watches("nodes") > 0 && watches("pods") > 0
@@ -100,13 +100,13 @@ pub(crate) async fn a_silent_control_plane_node_moves_the_watches_and_is_no_outa
     .await;
     // This read never gets a response, as on a connection to the dead server.
     let mut read = server.hold(request_to(Verb::Get, "leases").name("a"));
-    edge.handle.read_lease(seen.node.clone()).unwrap();
+    kube.handle.read_lease(seen.node.clone()).unwrap();
     reached(&mut read).await;
     let mut resumed =
         ["nodes", "pods"].map(|resource| server.hold(request_to(Verb::Watch, resource)));
 
-    edge.handle.leave_api_server(&seen.node.name);
-    let lease = edge.next("the Lease", |input| match input {
+    kube.handle.leave_api_server(&seen.node.name);
+    let lease = kube.next("the Lease", |input| match input {
         Input::Lease { read, .. } => Some(read),
         Input::Api(ApiHealth::Failing) | Input::ApiServerLost => panic!("{input:?}"),
         _ => None,
@@ -115,6 +115,6 @@ pub(crate) async fn a_silent_control_plane_node_moves_the_watches_and_is_no_outa
     for watch in &mut resumed {
         reached(watch).await;
     }
-    let stats = &edge.handle.stats().watch;
+    let stats = &kube.handle.stats().watch;
     assert_eq!((value(&stats.lists), value(&stats.failures)), (1, 0));
 }

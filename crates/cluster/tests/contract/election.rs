@@ -9,7 +9,7 @@ use swimlet_verdict::{ApiHealth, Input};
 use crate::pending_pods::pause;
 use crate::server::Server;
 use crate::support::{reached, request_to, start, value};
-use swimlet_fixtures::edge::{PATIENCE, QUICK, Running, config, until};
+use swimlet_fixtures::kube_client::{PATIENCE, QUICK, Running, config, until};
 
 pub(crate) async fn a_stopped_leader_is_replaced(server: Server) {
     let first = start(&server, Mode::Observe);
@@ -34,21 +34,21 @@ pub(crate) async fn a_stopped_leader_is_replaced(server: Server) {
 pub(crate) async fn a_leader_that_loses_the_api_server_stops_leading(server: Server) {
     let mut quick = config("agg-0", Mode::Observe);
     quick.election.timing = QUICK;
-    let mut edge = Running::start(server.config(), quick);
-    edge.next("leadership", |input| {
+    let mut kube = Running::start(server.config(), quick);
+    kube.next("leadership", |input| {
         (input == Input::Leadership(true)).then_some(())
     })
     .await;
-    let leadership = edge.handle.leadership();
+    let leadership = kube.handle.leadership();
     server.away().await.unwrap();
-    edge.next("the end of leadership", |input| {
+    kube.next("the end of leadership", |input| {
         (input == Input::Leadership(false)).then_some(())
     })
     .await;
     assert!(!leadership.leads(), "an old copy must expire too");
     server.back().await.unwrap();
-    edge.leads().await;
-    let stopped = tokio::time::timeout(PATIENCE, edge.stopped())
+    kube.leads().await;
+    let stopped = tokio::time::timeout(PATIENCE, kube.stopped())
         .await
         .unwrap();
     stopped.unwrap();
@@ -56,9 +56,9 @@ pub(crate) async fn a_leader_that_loses_the_api_server_stops_leading(server: Ser
 
 /// An outage would reset the judge's failure timers.
 pub(crate) async fn one_failed_call_is_no_outage_and_two_are(server: Server) {
-    let mut edge = start(&server, Mode::Observe);
-    edge.leads().await;
-    let stats = edge.handle.stats().election.clone();
+    let mut kube = start(&server, Mode::Observe);
+    kube.leads().await;
+    let stats = kube.handle.stats().election.clone();
     let calls = || {
         swimlet_standin::Matcher::any()
             .resource("leases")
@@ -73,7 +73,7 @@ pub(crate) async fn one_failed_call_is_no_outage_and_two_are(server: Server) {
         .await;
     }
     let mut reported = Vec::new();
-    while let Ok(input) = edge.inputs.try_recv() {
+    while let Ok(input) = kube.inputs.try_recv() {
         if let Input::Api(health) = input {
             reported.push(health);
         }
@@ -81,14 +81,14 @@ pub(crate) async fn one_failed_call_is_no_outage_and_two_are(server: Server) {
     assert_eq!(reported, [ApiHealth::Working]);
     server.answer_all(calls(), Answer::internal_error());
     for health in [ApiHealth::Failing, ApiHealth::Working] {
-        edge.next("the change of API server health", |input| {
+        kube.next("the change of API server health", |input| {
             (input == Input::Api(health)).then_some(())
         })
         .await;
         server.clear_answers();
     }
     assert!(
-        edge.handle.leadership().leads(),
+        kube.handle.leadership().leads(),
         "the renew deadline has not passed"
     );
 }
@@ -96,17 +96,17 @@ pub(crate) async fn one_failed_call_is_no_outage_and_two_are(server: Server) {
 /// The end of such an outage would make the judge distrust missing echoes for 50 s.
 pub(crate) async fn the_time_before_the_first_response_is_no_outage(server: Server) {
     let mut first_read = server.hold(request_to(Verb::Get, "leases").name("swimlet-aggregator"));
-    let mut edge = start(&server, Mode::Observe);
+    let mut kube = start(&server, Mode::Observe);
     reached(&mut first_read).await;
     // Of the inputs about the election, this one comes last.
-    edge.next("the initial role", |input| {
+    kube.next("the initial role", |input| {
         assert!(!matches!(input, Input::Api(_)), "{input:?}");
         (input == Input::Leadership(false)).then_some(())
     })
     .await;
-    assert_eq!(edge.handle.readiness().api, ApiHealth::Failing);
+    assert_eq!(kube.handle.readiness().api, ApiHealth::Failing);
     drop(first_read);
-    edge.next("a working API server", |input| {
+    kube.next("a working API server", |input| {
         (input == Input::Api(ApiHealth::Working)).then_some(())
     })
     .await;
@@ -162,16 +162,16 @@ pub(crate) async fn a_pause_outlasts_the_deletion_of_the_lease(server: Server) {
 
 /// An API server that runs through the restore keeps its watch cache, so the Node watch sees nothing.
 pub(crate) async fn an_older_lease_shows_a_restore_of_etcd_until_it_has_caught_up(server: Server) {
-    let edge = start(&server, Mode::Observe);
-    edge.leads().await;
-    assert!(!edge.handle.is_rolled_back());
+    let kube = start(&server, Mode::Observe);
+    kube.leads().await;
+    assert!(!kube.handle.is_rolled_back());
     let leases = Api::<Lease>::namespaced(server.client().unwrap(), "swimlet-system");
     let mut ahead = leases.get("swimlet-aggregator").await.unwrap();
     ahead.metadata.resource_version = Some("900000000".to_owned());
     let ahead = Answer::json(StatusCode::OK, &serde_json::json!(ahead));
     let renewals = || request_to(Verb::Update, "leases");
     server.answer_next(1, renewals(), ahead.clone());
-    until("the rollback shows", async || edge.handle.is_rolled_back()).await;
+    until("the rollback shows", async || kube.handle.is_rolled_back()).await;
     server.answer_all(renewals(), ahead);
-    until("it has ended", async || !edge.handle.is_rolled_back()).await;
+    until("it has ended", async || !kube.handle.is_rolled_back()).await;
 }

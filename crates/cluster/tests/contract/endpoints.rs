@@ -9,7 +9,7 @@ use kube::api::{Api, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 use swimlet_cluster::Mode;
 use swimlet_fixtures::control_plane::make_pod;
-use swimlet_fixtures::edge::{Running, decision, until};
+use swimlet_fixtures::kube_client::{Running, decision, until};
 use swimlet_standin::{Answer, Hold, Verb};
 use swimlet_verdict::{Decision, NodeSeen, Verdict, WriteOutcome};
 
@@ -53,22 +53,22 @@ impl Cluster {
 
     /// Starts a leader, and returns it with the Node "a".
     async fn leader(&self) -> (Running, NodeSeen) {
-        let mut edge = start(&self.server, Mode::Enforce);
-        let seen = edge.last_seen("a").await;
-        edge.last_seen("b").await;
-        edge.last_seen("c").await;
-        edge.leads().await;
-        (edge, seen)
+        let mut kube = start(&self.server, Mode::Enforce);
+        let seen = kube.last_seen("a").await;
+        kube.last_seen("b").await;
+        kube.last_seen("c").await;
+        kube.leads().await;
+        (kube, seen)
     }
 
     /// Marks "a", and returns when its endpoint pass waits for this request.
     async fn fail_until(&self, verb: Verb, resource: &str) -> (Running, Decision, Hold) {
-        let (mut edge, seen) = self.leader().await;
+        let (mut kube, seen) = self.leader().await;
         let mut hold = self.server.hold(request_to(verb, resource));
         let failed = decision(&seen);
-        edge.write(&failed).await;
+        kube.write(&failed).await;
         reached(&mut hold).await;
-        (edge, failed, hold)
+        (kube, failed, hold)
     }
 
     async fn service(&self, name: &str, mut spec: Value) {
@@ -162,10 +162,10 @@ pub(crate) async fn only_the_conditions_of_a_marked_pods_endpoint_change(server:
     let mut slice = cluster.slice("web", &["b", "a", "a"]).await;
     slice["endpoints"][1]["targetRef"]["uid"] = json!("an-earlier-pod");
     cluster.set_endpoints("web", &slice["endpoints"]).await;
-    let (mut edge, seen) = cluster.leader().await;
-    edge.write(&decision(&seen)).await;
+    let (mut kube, seen) = cluster.leader().await;
+    kube.write(&decision(&seen)).await;
     until("it is counted", async || {
-        edge.handle.endpoints_marked() == 1
+        kube.handle.endpoints_marked() == 1
     })
     .await;
     slice["endpoints"][2]["conditions"] =
@@ -194,8 +194,8 @@ pub(crate) async fn services_that_must_keep_the_endpoint_are_skipped(server: Ser
         .await;
     cluster.service("last", json!({})).await;
     cluster.add(cluster.slice("last", &["a"]).await).await;
-    let (mut edge, seen) = cluster.leader().await;
-    edge.write(&decision(&seen)).await;
+    let (mut kube, seen) = cluster.leader().await;
+    kube.write(&decision(&seen)).await;
     cluster.until_web_has_only_b().await;
     tokio::time::sleep(QUIET).await;
     for name in ["published", "local", "foreign", "deleted"] {
@@ -216,16 +216,16 @@ pub(crate) async fn a_worker_costs_no_request_and_its_endpoint_is_no_substitute(
     let mut second = cluster.slice("split", &["b"]).await;
     second["metadata"]["name"] = json!("split-2");
     cluster.add(second).await;
-    let (mut edge, seen) = cluster.leader().await;
+    let (mut kube, seen) = cluster.leader().await;
 
-    let worker = edge.last_seen("c").await;
-    edge.write(&decision(&worker)).await;
-    let pods = edge.handle.stats().pods.clone();
+    let worker = kube.last_seen("c").await;
+    kube.write(&decision(&worker)).await;
+    let pods = kube.handle.stats().pods.clone();
     until("its pods are marked", async || value(&pods.nodes) == 1).await;
     tokio::time::sleep(QUIET).await;
     assert!(our_requests(&cluster.server, SLICES, "", Verb::List).is_empty());
 
-    edge.write(&decision(&seen)).await;
+    kube.write(&decision(&seen)).await;
     until("the endpoint is marked", async || {
         cluster.in_use("split").await == ["c"]
     })
@@ -236,7 +236,7 @@ pub(crate) async fn a_worker_costs_no_request_and_its_endpoint_is_no_substitute(
 
 pub(crate) async fn a_controller_that_is_faster_leaves_nothing_to_write(server: Server) {
     let cluster = Cluster::of(server).await;
-    let (_edge, _, hold) = cluster.fail_until(Verb::List, SLICES).await;
+    let (_kube, _, hold) = cluster.fail_until(Verb::List, SLICES).await;
     let mut slice = cluster.slice("web", &["b", "a"]).await;
     slice["endpoints"][1]["conditions"] = json!({"ready": false, "serving": false});
     cluster.set_endpoints("web", &slice["endpoints"]).await;
@@ -247,7 +247,7 @@ pub(crate) async fn a_controller_that_is_faster_leaves_nothing_to_write(server: 
 /// Without its precondition, the patch would hit the live pod that has moved to its index.
 pub(crate) async fn a_slice_that_changes_meanwhile_is_read_again(server: Server) {
     let cluster = Cluster::of(server).await;
-    let (_edge, _, hold) = cluster.fail_until(Verb::Patch, SLICES).await;
+    let (_kube, _, hold) = cluster.fail_until(Verb::Patch, SLICES).await;
     let swapped = cluster.slice("web", &["a", "b"]).await;
     cluster.set_endpoints("web", &swapped["endpoints"]).await;
     hold.release();
@@ -256,7 +256,7 @@ pub(crate) async fn a_slice_that_changes_meanwhile_is_read_again(server: Server)
 
 pub(crate) async fn a_pod_that_is_ready_again_keeps_its_endpoint(server: Server) {
     let cluster = Cluster::of(server).await;
-    let (_edge, _, hold) = cluster.fail_until(Verb::Get, "services").await;
+    let (_kube, _, hold) = cluster.fail_until(Verb::Get, "services").await;
     let ready = json!({"status": {"conditions": [{"type": "Ready", "status": "True"}]}});
     let pods = Api::<Pod>::default_namespaced(cluster.client.clone());
     let (params, ready) = (PatchParams::default(), Patch::Strategic(ready));
@@ -266,19 +266,19 @@ pub(crate) async fn a_pod_that_is_ready_again_keeps_its_endpoint(server: Server)
 
 pub(crate) async fn an_alive_verdict_stops_the_marking(server: Server) {
     let cluster = Cluster::of(server).await;
-    let (edge, failed, hold) = cluster.fail_until(Verb::Get, "services").await;
+    let (kube, failed, hold) = cluster.fail_until(Verb::Get, "services").await;
     let alive = Decision {
         verdict: Verdict::Alive,
         ..failed
     };
-    edge.decide(alive);
+    kube.decide(alive);
     cluster.assert_no_patch_follows(hold).await;
 }
 
 pub(crate) async fn a_heartbeat_that_the_watch_has_not_seen_stops_the_marking(server: Server) {
     let cluster = Cluster::of(server).await;
     let _watch = cluster.server.hold(request_to(Verb::Watch, "nodes"));
-    let (_edge, _, hold) = cluster.fail_until(Verb::List, SLICES).await;
+    let (_kube, _, hold) = cluster.fail_until(Verb::List, SLICES).await;
     let now = "2030-01-01T00:00:00Z";
     set_ready(&cluster.client, "a", "True", "KubeletReady", now).await;
     cluster.assert_no_patch_follows(hold).await;
@@ -286,9 +286,9 @@ pub(crate) async fn a_heartbeat_that_the_watch_has_not_seen_stops_the_marking(se
 
 pub(crate) async fn endpoints_wait_for_the_end_of_a_pause(server: Server) {
     let cluster = Cluster::of(server).await;
-    let (edge, _, hold) = cluster.fail_until(Verb::Get, "services").await;
+    let (kube, _, hold) = cluster.fail_until(Verb::Get, "services").await;
     pause(&cluster.client, Some("a drill")).await;
-    until("it is paused", async || edge.handle.pause().is_some()).await;
+    until("it is paused", async || kube.handle.pause().is_some()).await;
     cluster.assert_no_patch_follows(hold).await;
     pause(&cluster.client, None).await;
     cluster.until_web_has_only_b().await;
@@ -296,7 +296,7 @@ pub(crate) async fn endpoints_wait_for_the_end_of_a_pause(server: Server) {
 
 pub(crate) async fn endpoints_wait_for_the_end_of_a_hold(server: Server) {
     let cluster = Cluster::of(server).await;
-    let (_edge, _, hold) = cluster.fail_until(Verb::List, SLICES).await;
+    let (_kube, _, hold) = cluster.fail_until(Verb::List, SLICES).await;
     annotate(&cluster.client, "a", json!({"swimlet.dev/hold": "repair"})).await;
     cluster.assert_no_patch_follows(hold).await;
     annotate(&cluster.client, "a", json!({"swimlet.dev/hold": null})).await;
@@ -319,21 +319,21 @@ pub(crate) async fn a_new_leader_marks_endpoints_only_in_enforce_mode(server: Se
     assert!(our_requests(&cluster.server, SLICES, "", Verb::List).is_empty());
     observer.stopped().await.unwrap();
 
-    let _edge = start(&cluster.server, Mode::Enforce);
+    let _kube = start(&cluster.server, Mode::Enforce);
     cluster.until_web_has_only_b().await;
 }
 
 pub(crate) async fn endpoints_do_not_wait_for_a_delayed_node_mark(server: Server) {
     let cluster = Cluster::of(server).await;
-    let (mut edge, seen) = cluster.leader().await;
+    let (mut kube, seen) = cluster.leader().await;
     let pods_only = Decision {
         node_mark_in: Some(Duration::from_secs(35)),
         ..decision(&seen)
     };
-    edge.assert_outcome(&pods_only, WriteOutcome::PodsOnly)
+    kube.assert_outcome(&pods_only, WriteOutcome::PodsOnly)
         .await;
     until("the endpoint is marked", async || {
-        edge.handle.confirm_pod_marks(|_| true);
+        kube.handle.confirm_pod_marks(|_| true);
         cluster.in_use("web").await == ["b"]
     })
     .await;
@@ -346,10 +346,10 @@ pub(crate) async fn a_server_error_is_retried_and_a_denial_is_not(server: Server
     cluster
         .server
         .answer_next(1, patch(), Answer::internal_error());
-    let (mut edge, seen) = cluster.leader().await;
+    let (mut kube, seen) = cluster.leader().await;
     let denial = Answer::forbidden("no permission");
     cluster.server.answer_all(patch(), denial);
-    edge.write(&decision(&seen)).await;
+    kube.write(&decision(&seen)).await;
     until("it is denied", async || cluster.patches().contains(&403)).await;
     tokio::time::sleep(QUIET).await;
     assert_eq!(cluster.patches(), [500, 403]);
@@ -363,21 +363,21 @@ pub(crate) async fn a_pod_that_cannot_be_marked_does_not_delay_other_endpoints(s
     cluster
         .server
         .answer_all(guarded, Answer::forbidden("a webhook denies it"));
-    let (mut edge, seen) = cluster.leader().await;
-    edge.write(&decision(&seen)).await;
+    let (mut kube, seen) = cluster.leader().await;
+    kube.write(&decision(&seen)).await;
     cluster.until_web_has_only_b().await;
 }
 
 pub(crate) async fn a_mode_switch_stops_a_pass_that_has_begun(server: Server) {
     let cluster = Cluster::of(server).await;
     let server = &cluster.server;
-    let (mut edge, seen) = mode_switch::leader(server, Mode::Enforce).await;
-    edge.last_seen("c").await;
+    let (mut kube, seen) = mode_switch::leader(server, Mode::Enforce).await;
+    kube.last_seen("c").await;
     let poll = mode_switch::prepare(server, "observe").await;
     let mut hold = server.hold(request_to(Verb::Get, "services"));
-    edge.write(&decision(&seen)).await;
+    kube.write(&decision(&seen)).await;
     reached(&mut hold).await;
-    mode_switch::switch(&edge, poll).await;
+    mode_switch::switch(&kube, poll).await;
     cluster.assert_no_patch_follows(hold).await;
     mode_switch::prepare(server, "enforce").await.release();
     cluster.until_web_has_only_b().await;

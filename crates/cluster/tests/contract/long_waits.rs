@@ -7,7 +7,7 @@ use kube::api::{Api, PostParams};
 use kube::config::AuthInfo;
 use serde_json::json;
 use swimlet_cluster::Mode;
-use swimlet_fixtures::edge::{Running, config, decision, until};
+use swimlet_fixtures::kube_client::{Running, config, decision, until};
 use swimlet_standin::{Answer, Matcher, RequestRecord, StatusCode, Verb};
 use swimlet_verdict::{Decision, Input, Verdict, WatchHealth, WriteOutcome};
 use temp_dir::TempDir;
@@ -24,12 +24,12 @@ pub(crate) async fn a_rotated_token_file_is_reloaded(server: Server) {
     let folder = TempDir::new().unwrap();
     let file = folder.child("token");
     std::fs::write(&file, "run out").unwrap();
-    let mut kube = server.config();
-    kube.auth_info = AuthInfo {
+    let mut kubeconfig = server.config();
+    kubeconfig.auth_info = AuthInfo {
         token_file: Some(file.display().to_string()),
         ..AuthInfo::default()
     };
-    let mut edge = Running::start(kube, config("agg-0", Mode::Enforce));
+    let mut kube = Running::start(kubeconfig, config("agg-0", Mode::Enforce));
     let refused =
         |request: &RequestRecord| request.user_agent.starts_with(USER_AGENT) && request.code == 401;
     until("the expired token is rejected", async || {
@@ -48,9 +48,9 @@ pub(crate) async fn a_rotated_token_file_is_reloaded(server: Server) {
         .await
         .unwrap();
     std::fs::write(&file, answer.status.unwrap().token).unwrap();
-    edge.leads().await;
-    let seen = edge.node("a").await;
-    edge.write(&decision(&seen)).await;
+    kube.leads().await;
+    let seen = kube.node("a").await;
+    kube.write(&decision(&seen)).await;
 }
 
 /// A route drops every packet, so no connection reports an error.
@@ -58,29 +58,29 @@ pub(crate) async fn a_black_holed_connection_ends_leadership_and_makes_the_cache
     server: Server,
 ) {
     dead_node(&server, "a", &[]).await;
-    let mut edge = Running::start(server.config(), short_lease());
-    let seen = edge.node("a").await;
-    edge.leads().await;
+    let mut kube = Running::start(server.config(), short_lease());
+    let seen = kube.node("a").await;
+    kube.leads().await;
     server.swallow().await;
-    let handle = edge.handle.clone();
+    let handle = kube.handle.clone();
     until("leadership has expired", async || {
         !handle.leadership().leads()
     })
     .await;
-    edge.decide(decision(&seen));
-    assert_eq!(edge.outcome().await, WriteOutcome::Failed);
-    edge.next("a stale Node cache", |input| {
+    kube.decide(decision(&seen));
+    assert_eq!(kube.outcome().await, WriteOutcome::Failed);
+    kube.next("a stale Node cache", |input| {
         (input == Input::NodeWatch(WatchHealth::Stale)).then_some(())
     })
     .await;
     server.away().await.unwrap();
     server.back().await.unwrap();
-    edge.next("a fresh Node cache", |input| {
+    kube.next("a fresh Node cache", |input| {
         (input == Input::NodeWatch(WatchHealth::Fresh)).then_some(())
     })
     .await;
-    edge.leads().await;
-    edge.write(&decision(&seen)).await;
+    kube.leads().await;
+    kube.write(&decision(&seen)).await;
     assert_eq!(
         ready_status(&server.client().unwrap(), "Node", "a").await,
         "Unknown"
@@ -94,15 +94,15 @@ pub(crate) async fn a_watch_from_a_future_version_causes_a_relist(server: Server
                        "metadata": {"resourceVersion": "900000000"}});
     let ahead = Answer::json(StatusCode::OK, &ahead);
     server.answer_next(1, request_to(Verb::List, "nodes"), ahead);
-    let mut edge = start(&server, Mode::Observe);
-    edge.next("the end of the list", |input| {
+    let mut kube = start(&server, Mode::Observe);
+    kube.next("the end of the list", |input| {
         (input == Input::NodesListed).then_some(())
     })
     .await;
-    assert!(!edge.handle.is_rolled_back());
+    assert!(!kube.handle.is_rolled_back());
     dead_node(&server, "a", &[]).await;
-    edge.node("a").await;
-    assert!(edge.handle.is_rolled_back());
+    kube.node("a").await;
+    assert!(kube.handle.is_rolled_back());
 }
 
 /// After a partition heals, the judge finds the node alive before its kubelet reverts the mark. If
@@ -111,20 +111,20 @@ pub(crate) async fn an_alive_verdict_delays_the_marking_of_pods(server: Server) 
     let Setup {
         server,
         client,
-        mut edge,
+        mut kube,
         seen,
     } = Setup::of(server, Mode::Enforce, &["web"]).await;
     let mut hold = server.hold(pod_marker_list());
     let unreachable = decision(&seen);
-    edge.write(&unreachable).await;
+    kube.write(&unreachable).await;
     reached(&mut hold).await;
     let alive = Decision {
         verdict: Verdict::Alive,
         ..unreachable
     };
-    edge.decide(alive);
+    kube.decide(alive);
     hold.release();
-    let stats = edge.handle.stats().pods.clone();
+    let stats = kube.handle.stats().pods.clone();
     until("the pass is interrupted", async || {
         value(&stats.overtaken) > 0
     })
@@ -139,26 +139,26 @@ pub(crate) async fn html_responses_end_leadership_and_writes_until_the_server_re
     server: Server,
 ) {
     dead_node(&server, "a", &[]).await;
-    let mut edge = Running::start(server.config(), short_lease());
-    let seen = edge.node("a").await;
+    let mut kube = Running::start(server.config(), short_lease());
+    let seen = kube.node("a").await;
     for code in [StatusCode::OK, StatusCode::BAD_GATEWAY] {
-        edge.leads().await;
+        kube.leads().await;
         server.answer_all(Matcher::any().user_agent(USER_AGENT), Answer::html(code));
-        let handle = edge.handle.clone();
+        let handle = kube.handle.clone();
         until("leadership has expired", async || {
             !handle.leadership().leads()
         })
         .await;
-        edge.decide(decision(&seen));
-        assert_eq!(edge.outcome().await, WriteOutcome::Failed, "{code}");
+        kube.decide(decision(&seen));
+        assert_eq!(kube.outcome().await, WriteOutcome::Failed, "{code}");
         assert_eq!(
             handle.readiness().to_string(),
             "the API server is not responding"
         );
         server.clear_answers();
     }
-    edge.leads().await;
-    edge.write(&decision(&seen)).await;
+    kube.leads().await;
+    kube.write(&decision(&seen)).await;
 }
 
 /// Kubernetes does not mark the pods of a Node that swimlet has marked.

@@ -8,7 +8,7 @@ use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
 use swimlet_cluster::writes::pods::PodSelectors;
 use swimlet_cluster::{Clients, Mode};
-use swimlet_fixtures::edge::{RELAXED, Running, config, decision, until};
+use swimlet_fixtures::kube_client::{RELAXED, Running, config, decision, until};
 use swimlet_standin::Verb;
 use swimlet_verdict::{Decision, LeaseRead, Verdict, WaitingPods, WriteOutcome};
 
@@ -20,7 +20,7 @@ use crate::support::{
 };
 
 async fn pods_only(setup: &mut Setup) -> Decision {
-    let read = lease(&mut setup.edge, &setup.seen.node).await;
+    let read = lease(&mut setup.kube, &setup.seen.node).await;
     let LeaseRead::Renewed { fingerprint, .. } = read else {
         panic!("the node has a Lease")
     };
@@ -34,11 +34,11 @@ pub(crate) async fn pods_are_marked_before_the_node(server: Server) {
     let mut setup = Setup::of(server, Mode::Enforce, &["web"]).await;
     let early = pods_only(&mut setup).await;
     setup
-        .edge
+        .kube
         .assert_outcome(&early, WriteOutcome::PodsOnly)
         .await;
     until("the pod is marked", async || {
-        setup.edge.handle.confirm_pod_marks(|_| true);
+        setup.kube.handle.confirm_pod_marks(|_| true);
         ready_status(&setup.client, "Pod", "web").await == "False"
     })
     .await;
@@ -48,7 +48,7 @@ pub(crate) async fn pods_are_marked_before_the_node(server: Server) {
     })
     .await;
     assert!(our_requests(&setup.server, "nodes", "status", Verb::Patch).is_empty());
-    setup.edge.write(&decision(&setup.seen)).await;
+    setup.kube.write(&decision(&setup.seen)).await;
     assert_eq!(ready_status(&setup.client, "Node", "a").await, "Unknown");
 }
 
@@ -56,13 +56,13 @@ async fn with_shipped_selectors(server: Server, pods: &[&str]) -> Setup {
     dead_node(&server, "a", pods).await;
     let clients = Clients::from_config(server.config()).unwrap();
     let config = config("agg-0", Mode::Enforce);
-    let mut edge = Running::with_selectors(clients, config, RELAXED, PodSelectors::shipped());
-    let seen = edge.node("a").await;
-    edge.leads().await;
+    let mut kube = Running::with_selectors(clients, config, RELAXED, PodSelectors::shipped());
+    let seen = kube.node("a").await;
+    kube.leads().await;
     Setup {
         client: server.client().unwrap(),
         server,
-        edge,
+        kube,
         seen,
     }
 }
@@ -89,7 +89,7 @@ pub(crate) async fn the_watch_follows_the_pods_that_delay_their_node(server: Ser
     ] {
         describe(&setup, "pg", role, waits).await;
         until(&format!("it reports {expected:?}"), async || {
-            **setup.edge.waiting_pods.borrow() == *expected
+            **setup.kube.waiting_pods.borrow() == *expected
         })
         .await;
     }
@@ -102,19 +102,19 @@ pub(crate) async fn annotated_and_selected_pods_wait_for_the_node(server: Server
     describe(&setup, "web", Some("instance"), Some("false")).await;
     let early = pods_only(&mut setup).await;
     setup
-        .edge
+        .kube
         .assert_outcome(&early, WriteOutcome::PodsOnly)
         .await;
     until("the pass has ended", async || {
-        setup.edge.handle.confirm_pod_marks(|_| true);
-        value(&setup.edge.handle.stats().pods.nodes) > 0
+        setup.kube.handle.confirm_pod_marks(|_| true);
+        value(&setup.kube.handle.stats().pods.nodes) > 0
     })
     .await;
     assert_eq!(ready_status(&setup.client, "Pod", "web").await, "False");
     assert_eq!(ready_status(&setup.client, "Pod", "db").await, "True");
     assert_eq!(ready_status(&setup.client, "Pod", "pg").await, "True");
 
-    setup.edge.write(&decision(&setup.seen)).await;
+    setup.kube.write(&decision(&setup.seen)).await;
     until("the pod follows its Node", async || {
         ready_status(&setup.client, "Pod", "db").await == "False"
             && ready_status(&setup.client, "Pod", "pg").await == "False"
@@ -128,15 +128,15 @@ async fn marks_no_pod(server: Server, interrupt: impl AsyncFnOnce(&Setup)) {
     let decision = pods_only(&mut setup).await;
     let mut hold = setup.server.hold(pod_marker_list());
     setup
-        .edge
+        .kube
         .assert_outcome(&decision, WriteOutcome::PodsOnly)
         .await;
     reached(&mut hold).await;
     interrupt(&setup).await;
     hold.release();
-    let stats = setup.edge.handle.stats().pods.clone();
+    let stats = setup.kube.handle.stats().pods.clone();
     until("the pass has ended", async || {
-        setup.edge.handle.confirm_pod_marks(|_| true);
+        setup.kube.handle.confirm_pod_marks(|_| true);
         value(&stats.overtaken) + value(&stats.nodes) + value(&stats.failed) > 0
     })
     .await;
@@ -167,14 +167,14 @@ pub(crate) async fn a_withdrawal_stops_the_marking(server: Server) {
             verdict: Verdict::Withheld,
             ..decision(&setup.seen)
         };
-        setup.edge.decide(withheld);
+        setup.kube.decide(withheld);
     })
     .await;
 }
 
 pub(crate) async fn the_marking_stops_unless_the_judge_confirms_it(server: Server) {
     marks_no_pod(server, async |setup| {
-        setup.edge.handle.confirm_pod_marks(|_| false);
+        setup.kube.handle.confirm_pod_marks(|_| false);
     })
     .await;
 }

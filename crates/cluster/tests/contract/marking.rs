@@ -17,7 +17,7 @@ use crate::support::{
     Setup, USER_AGENT, annotate, assert_read_back, dead_node, decide_and_hold, events, kubelet,
     our_requests, read, request_to, set_ready, start, start_with, status_patch,
 };
-use swimlet_fixtures::edge::{RELAXED, condition, config, decision, unreachable, until};
+use swimlet_fixtures::kube_client::{RELAXED, condition, config, decision, unreachable, until};
 
 /// `lastHeartbeatTime` is unchanged, the Node and its pods get Events, and nothing else is patched.
 pub(crate) async fn a_decision_marks_the_node_and_then_its_pods(server: Server) {
@@ -25,12 +25,12 @@ pub(crate) async fn a_decision_marks_the_node_and_then_its_pods(server: Server) 
     let dead_node = kubelet(&server, "a", &["web", "db"]).await;
     let _alive = kubelet(&server, "b", &["other"]).await;
     dead_node.kill().await.unwrap();
-    let mut edge = start(&server, Mode::Enforce);
-    let seen = edge.node("a").await;
-    edge.leads().await;
+    let mut kube = start(&server, Mode::Enforce);
+    let seen = kube.node("a").await;
+    kube.leads().await;
     let before = read(&client, "Node", "a").await;
 
-    edge.write(&decision(&seen)).await;
+    kube.write(&decision(&seen)).await;
 
     let after = read(&client, "Node", "a").await;
     let ready = condition(&after, "Ready");
@@ -73,7 +73,7 @@ pub(crate) async fn a_decision_marks_the_node_and_then_its_pods(server: Server) 
         our_requests(&server, "pods", "status", Verb::Patch).len(),
         2
     );
-    edge.stopped().await.unwrap();
+    kube.stopped().await.unwrap();
 }
 
 /// Scenario 22.
@@ -81,13 +81,13 @@ pub(crate) async fn a_status_report_between_read_and_patch_is_not_overwritten(se
     let Setup {
         server,
         client,
-        mut edge,
+        mut kube,
         seen,
     } = Setup::of(server, Mode::Enforce, &[]).await;
-    let patch = decide_and_hold(&server, &mut edge, &seen, status_patch()).await;
+    let patch = decide_and_hold(&server, &mut kube, &seen, status_patch()).await;
     set_ready(&client, "a", "True", "KubeletReady", "2030-01-01T00:00:00Z").await;
     patch.release();
-    assert_eq!(edge.outcome().await, WriteOutcome::Conflict);
+    assert_eq!(kube.outcome().await, WriteOutcome::Conflict);
     let ready = read(&client, "Node", "a").await;
     assert_eq!(condition(&ready, "Ready")["status"], "True");
     // The patch is not retried; the judge decides again.
@@ -101,7 +101,7 @@ pub(crate) async fn a_ready_condition_newer_than_the_evidence_prevents_the_mark(
     let Setup {
         server,
         client,
-        mut edge,
+        mut kube,
         seen,
     } = Setup::of(server, Mode::Enforce, &[]).await;
     for (status, reason, heartbeat) in [
@@ -111,12 +111,12 @@ pub(crate) async fn a_ready_condition_newer_than_the_evidence_prevents_the_mark(
         ("Unknown", "NodeStatusUnknown", "2030-01-01T00:00:10Z"),
     ] {
         set_ready(&client, "a", status, reason, heartbeat).await;
-        edge.assert_outcome(&decision(&seen), WriteOutcome::Superseded)
+        kube.assert_outcome(&decision(&seen), WriteOutcome::Superseded)
             .await;
     }
     let mut unready = decision(&seen);
     unready.evidence.ready = None;
-    edge.assert_outcome(&unready, WriteOutcome::Superseded)
+    kube.assert_outcome(&unready, WriteOutcome::Superseded)
         .await;
     assert!(our_requests(&server, "nodes", "status", Verb::Patch).is_empty());
 }
@@ -125,20 +125,20 @@ pub(crate) async fn a_ready_condition_newer_than_the_evidence_prevents_the_mark(
 pub(crate) async fn a_recreated_or_deleted_node_is_not_marked(server: Server) {
     let Setup {
         server,
-        mut edge,
+        mut kube,
         seen,
         ..
     } = Setup::of(server, Mode::Enforce, &[]).await;
     let mut recreated = seen.node.clone();
     recreated.uid = "an-older-one".into();
-    edge.assert_outcome(
+    kube.assert_outcome(
         &unreachable(recreated, seen.ready.clone()),
         WriteOutcome::Gone,
     )
     .await;
     let mut missing = seen.node.clone();
     missing.name = "nobody".parse().unwrap();
-    edge.assert_outcome(&unreachable(missing, seen.ready), WriteOutcome::Gone)
+    kube.assert_outcome(&unreachable(missing, seen.ready), WriteOutcome::Gone)
         .await;
     assert!(our_requests(&server, "nodes", "status", Verb::Patch).is_empty());
 }
@@ -151,25 +151,25 @@ pub(crate) async fn the_node_is_read_back_after_its_patch_times_out(server: Serv
     };
     let Setup {
         server,
-        mut edge,
+        mut kube,
         seen,
         ..
     } = Setup::with_deadlines(server, Mode::Enforce, &[], deadlines).await;
-    assert_read_back(&server, &mut edge, &seen, None).await;
+    assert_read_back(&server, &mut kube, &seen, None).await;
 }
 
 pub(crate) async fn observe_mode_only_records_an_event(server: Server) {
     let Setup {
         server,
         client,
-        mut edge,
+        mut kube,
         seen,
     } = Setup::of(server, Mode::Observe, &["web"]).await;
     let before = (
         read(&client, "Node", "a").await,
         read(&client, "Pod", "web").await,
     );
-    edge.assert_outcome(&decision(&seen), WriteOutcome::WouldWrite)
+    kube.assert_outcome(&decision(&seen), WriteOutcome::WouldWrite)
         .await;
     until("the Event exists", async || {
         !events(&client).await.is_empty()
@@ -197,36 +197,36 @@ pub(crate) async fn no_node_is_marked_without_leadership_or_in_a_pause(server: S
     let Setup {
         server,
         client,
-        mut edge,
+        mut kube,
         seen,
     } = Setup::of(server, Mode::Enforce, &[]).await;
 
     pause(&client, json!("maintenance")).await;
-    edge.next("the pause", |input| {
+    kube.next("the pause", |input| {
         (input == Input::Paused(true)).then_some(())
     })
     .await;
-    assert_eq!(edge.handle.pause().as_deref(), Some("maintenance"));
-    edge.decide(decision(&seen));
-    assert_eq!(edge.outcome().await, WriteOutcome::Failed);
+    assert_eq!(kube.handle.pause().as_deref(), Some("maintenance"));
+    kube.decide(decision(&seen));
+    assert_eq!(kube.outcome().await, WriteOutcome::Failed);
 
     pause(&client, Value::Null).await;
-    edge.next("the end of the pause", |input| {
+    kube.next("the end of the pause", |input| {
         (input == Input::Paused(false)).then_some(())
     })
     .await;
-    edge.handle.stand(false);
-    edge.next("the end of leadership", |input| {
+    kube.handle.stand(false);
+    kube.next("the end of leadership", |input| {
         (input == Input::Leadership(false)).then_some(())
     })
     .await;
-    edge.decide(decision(&seen));
-    assert_eq!(edge.outcome().await, WriteOutcome::Failed);
+    kube.decide(decision(&seen));
+    assert_eq!(kube.outcome().await, WriteOutcome::Failed);
     assert!(our_requests(&server, "nodes", "status", Verb::Patch).is_empty());
 
-    edge.handle.stand(true);
-    edge.leads().await;
-    edge.write(&decision(&seen)).await;
+    kube.handle.stand(true);
+    kube.leads().await;
+    kube.write(&decision(&seen)).await;
 }
 
 async fn pause(client: &Client, value: Value) {
@@ -247,17 +247,17 @@ pub(crate) async fn a_hold_set_after_the_decision_prevents_the_mark(server: Serv
     let Setup {
         server,
         client,
-        mut edge,
+        mut kube,
         seen,
     } = Setup::of(server, Mode::Enforce, &[]).await;
-    let read = decide_and_hold(&server, &mut edge, &seen, request_to(Verb::Get, "nodes")).await;
+    let read = decide_and_hold(&server, &mut kube, &seen, request_to(Verb::Get, "nodes")).await;
     annotate(&client, "a", json!({"swimlet.dev/hold": "disk swap"})).await;
     read.release();
-    assert_eq!(edge.outcome().await, WriteOutcome::Superseded);
+    assert_eq!(kube.outcome().await, WriteOutcome::Superseded);
     assert!(our_requests(&server, "nodes", "status", Verb::Patch).is_empty());
 
     annotate(&client, "a", json!({"swimlet.dev/hold": Value::Null})).await;
-    edge.write(&decision(&seen)).await;
+    kube.write(&decision(&seen)).await;
 }
 
 /// The Node does not change at the expiry, so no watch event announces it.
@@ -265,7 +265,7 @@ pub(crate) async fn an_expired_hold_is_reported_and_the_node_can_be_marked(serve
     let Setup {
         server: _running,
         client,
-        mut edge,
+        mut kube,
         seen,
     } = Setup::of(server, Mode::Enforce, &[]).await;
     let hold_for = async |duration| {
@@ -282,13 +282,13 @@ pub(crate) async fn an_expired_hold_is_reported_and_the_node_can_be_marked(serve
     };
     // This hold outlasts any slow request.
     hold_for(SignedDuration::from_hours(1)).await;
-    edge.next("the hold", hold_is(true)).await;
-    edge.assert_outcome(&decision(&seen), WriteOutcome::Superseded)
+    kube.next("the hold", hold_is(true)).await;
+    kube.assert_outcome(&decision(&seen), WriteOutcome::Superseded)
         .await;
     let end = hold_for(SignedDuration::from_secs(3)).await;
-    edge.next("the hold's expiry", hold_is(false)).await;
+    kube.next("the hold's expiry", hold_is(false)).await;
     assert!(Timestamp::now() >= end);
-    edge.write(&decision(&seen)).await;
+    kube.write(&decision(&seen)).await;
 }
 
 /// Every response takes a second and many decisions are queued. The pause must still arrive with
@@ -305,21 +305,21 @@ pub(crate) async fn a_pause_takes_effect_while_the_api_server_is_slow(server: Se
         queued: Deadlines::DEFAULT.queued,
         ..RELAXED
     };
-    let mut edge = start_with(&server, config, deadlines);
+    let mut kube = start_with(&server, config, deadlines);
     let listed = |input| (input == Input::NodesListed).then_some(());
-    edge.next("the end of the list", listed).await;
-    edge.leads().await;
+    kube.next("the end of the list", listed).await;
+    kube.leads().await;
     server.delay_all(
         Matcher::any().user_agent(USER_AGENT),
         Duration::from_secs(1),
     );
     for index in 0..NODES {
-        let seen = edge.last_seen(&format!("n{index}")).await;
-        edge.decide(decision(&seen));
+        let seen = kube.last_seen(&format!("n{index}")).await;
+        kube.decide(decision(&seen));
     }
     pause(&client, json!("everything is slow")).await;
     let (mut paused, mut outcomes) = (false, 0);
-    edge.next("the pause and every outcome", |input| {
+    kube.next("the pause and every outcome", |input| {
         paused |= input == Input::Paused(true);
         outcomes += usize::from(matches!(input, Input::Written { .. }));
         (paused && outcomes == NODES).then_some(())
@@ -327,16 +327,16 @@ pub(crate) async fn a_pause_takes_effect_while_the_api_server_is_slow(server: Se
     .await;
     let sent = our_requests(&server, "nodes", "status", Verb::Patch).len();
     assert!(sent < NODES, "{sent}");
-    let last = edge.last_seen(&format!("n{}", NODES - 1)).await;
-    edge.decide(decision(&last));
-    assert_eq!(edge.outcome().await, WriteOutcome::Failed);
+    let last = kube.last_seen(&format!("n{}", NODES - 1)).await;
+    kube.decide(decision(&last));
+    assert_eq!(kube.outcome().await, WriteOutcome::Failed);
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert_eq!(
         our_requests(&server, "nodes", "status", Verb::Patch).len(),
         sent
     );
     assert!(
-        edge.handle.leadership().leads(),
+        kube.handle.leadership().leads(),
         "a pause must not end leadership"
     );
 }

@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{Api, DeleteParams, PostParams};
 use serde_json::json;
 use swimlet_cluster::{Mode, PolicyResolver};
-use swimlet_fixtures::edge::{Running, decision, until};
+use swimlet_fixtures::kube_client::{Running, decision, until};
 use swimlet_standin::{Answer, Hold, StatusCode, Verb};
 use swimlet_verdict::{NodeSeen, Policy, Profile, WriteOutcome};
 
@@ -26,10 +26,10 @@ async fn set_mode(server: &Server, mode: &str) {
 /// Starts a leader in `mode` while the ConfigMap says `enforce`, and returns it with the Node "a".
 pub(crate) async fn leader(server: &Server, mode: Mode) -> (Running, NodeSeen) {
     set_mode(server, "enforce").await;
-    let mut edge = Running::following_mode(server.config(), mode);
-    let seen = edge.last_seen("a").await;
-    edge.leads().await;
-    (edge, seen)
+    let mut kube = Running::following_mode(server.config(), mode);
+    let seen = kube.last_seen("a").await;
+    kube.leads().await;
+    (kube, seen)
 }
 
 /// Writes `mode`, and holds the next poll. A test can thus switch before another request that it
@@ -41,31 +41,31 @@ pub(crate) async fn prepare(server: &Server, mode: &str) -> Hold {
     poll
 }
 
-pub(crate) async fn switch(edge: &Running, poll: Hold) {
+pub(crate) async fn switch(kube: &Running, poll: Hold) {
     poll.release();
     until("the judge is told", async || {
-        !edge.handle.take_policy_changes().is_empty()
+        !kube.handle.take_policy_changes().is_empty()
     })
     .await;
 }
 
 pub(crate) async fn observe_stops_a_mark_in_flight_and_enforce_resumes(server: Server) {
     dead_node(&server, "a", &[]).await;
-    let (mut edge, seen) = leader(&server, Mode::Enforce).await;
-    let read = decide_and_hold(&server, &mut edge, &seen, request_to(Verb::Get, "nodes")).await;
-    switch(&edge, prepare(&server, "observe").await).await;
+    let (mut kube, seen) = leader(&server, Mode::Enforce).await;
+    let read = decide_and_hold(&server, &mut kube, &seen, request_to(Verb::Get, "nodes")).await;
+    switch(&kube, prepare(&server, "observe").await).await;
     read.release();
-    assert_eq!(edge.outcome().await, WriteOutcome::Superseded);
-    edge.assert_outcome(&decision(&seen), WriteOutcome::WouldWrite)
+    assert_eq!(kube.outcome().await, WriteOutcome::Superseded);
+    kube.assert_outcome(&decision(&seen), WriteOutcome::WouldWrite)
         .await;
     assert!(our_requests(&server, "nodes", "status", Verb::Patch).is_empty());
 
     // The cleaners' orders and the heartbeat requests follow these.
-    assert_eq!(edge.handle.mode(&seen.node.name), Mode::Observe);
-    assert!(edge.handle.is_mode_lowered());
+    assert_eq!(kube.handle.mode(&seen.node.name), Mode::Observe);
+    assert!(kube.handle.is_mode_lowered());
     dead_node(&server, "new", &[]).await;
-    let new = edge.last_seen("new").await;
-    let policy = edge.handle.policy(&new.node).unwrap();
+    let new = kube.last_seen("new").await;
+    let policy = kube.handle.policy(&new.node).unwrap();
     assert_eq!(
         (
             policy.mode,
@@ -77,22 +77,22 @@ pub(crate) async fn observe_stops_a_mark_in_flight_and_enforce_resumes(server: S
 
     set_mode(&server, "enforce").await;
     until("it enforces", async || {
-        edge.handle.policy(&seen.node).is_none()
+        kube.handle.policy(&seen.node).is_none()
     })
     .await;
-    edge.write(&decision(&seen)).await;
+    kube.write(&decision(&seen)).await;
 }
 
 pub(crate) async fn observe_stops_the_pods_of_a_marked_node(server: Server) {
     dead_node(&server, "a", &["web"]).await;
-    let (mut edge, seen) = leader(&server, Mode::Enforce).await;
+    let (mut kube, seen) = leader(&server, Mode::Enforce).await;
     let poll = prepare(&server, "observe").await;
     let mut list = server.hold(pod_marker_list());
-    edge.write(&decision(&seen)).await;
+    kube.write(&decision(&seen)).await;
     reached(&mut list).await;
-    switch(&edge, poll).await;
+    switch(&kube, poll).await;
     list.release();
-    let pods = &edge.handle.stats().pods;
+    let pods = &kube.handle.stats().pods;
     until("the pass ends", async || {
         value(&pods.overtaken) + value(&pods.marked) > 0
     })
@@ -107,29 +107,29 @@ pub(crate) async fn a_typo_observes_a_failed_read_changes_nothing_and_policies_s
     server: Server,
 ) {
     dead_node(&server, "a", &[]).await;
-    let (mut edge, seen) = leader(&server, Mode::Enforce).await;
+    let (mut kube, seen) = leader(&server, Mode::Enforce).await;
     let missing = Answer::status(StatusCode::NOT_FOUND, "NotFound", "not found");
     prepare(&server, "enforce").await.answer(missing);
     let poll = prepare(&server, "Observe").await;
-    assert_eq!(edge.handle.default_mode(), Mode::Enforce);
-    switch(&edge, poll).await;
+    assert_eq!(kube.handle.default_mode(), Mode::Enforce);
+    switch(&kube, poll).await;
     prepare(&server, "enforce")
         .await
         .answer(Answer::forbidden("no"));
     let poll = prepare(&server, "observe").await;
-    assert_eq!(edge.handle.default_mode(), Mode::Observe);
+    assert_eq!(kube.handle.default_mode(), Mode::Observe);
     poll.release();
 
     let enforced = |_: &_| Some(Policy::new(Mode::Enforce, Profile::Default));
-    edge.handle
+    kube.handle
         .set_policy_resolver(PolicyResolver::new(enforced));
-    edge.write(&decision(&seen)).await;
+    kube.write(&decision(&seen)).await;
 }
 
 pub(crate) async fn an_aggregator_that_started_in_observe_mode_stays_there(server: Server) {
     dead_node(&server, "a", &[]).await;
-    let (mut edge, seen) = leader(&server, Mode::Observe).await;
-    edge.assert_outcome(&decision(&seen), WriteOutcome::WouldWrite)
+    let (mut kube, seen) = leader(&server, Mode::Observe).await;
+    kube.assert_outcome(&decision(&seen), WriteOutcome::WouldWrite)
         .await;
     assert!(our_requests(&server, "configmaps", "", Verb::Get).is_empty());
 }

@@ -5,7 +5,7 @@ use kube::api::{Api, Patch, PatchParams};
 use serde_json::{Value, json};
 use swimlet_cluster::{HOLD_ANNOTATION, Mode};
 use swimlet_fixtures::control_plane::{agent_pod, make_running};
-use swimlet_fixtures::edge::{Running, until};
+use swimlet_fixtures::kube_client::{Running, until};
 use swimlet_standin::Verb;
 use swimlet_verdict::{NodeRef, NodeRoute};
 
@@ -42,27 +42,27 @@ async fn annotate(server: &Server, annotations: Value) {
 
 /// Starts a leader that has seen the Node "a".
 async fn leader(server: &Server, mode: Mode, through_nodes: bool) -> (Running, NodeRef) {
-    let mut edge = Running::with_routes(server.config(), mode, through_nodes);
-    let node = edge.node("a").await.node;
-    edge.leads().await;
-    (edge, node)
+    let mut kube = Running::with_routes(server.config(), mode, through_nodes);
+    let node = kube.node("a").await.node;
+    kube.leads().await;
+    (kube, node)
 }
 
-fn send(edge: &Running, node: &NodeRef) {
+fn send(kube: &Running, node: &NodeRef) {
     let mut request = Some(node.clone());
-    edge.handle.router().send_from(|| request.take());
+    kube.handle.router().send_from(|| request.take());
 }
 
-async fn fails(edge: &Running) {
+async fn fails(kube: &Running) {
     until("the failure", async || {
-        !edge.handle.router().take_failed().is_empty()
+        !kube.handle.router().take_failed().is_empty()
     })
     .await;
 }
 
-async fn shows(edge: &Running, node: &NodeRef, route: NodeRoute) {
+async fn shows(kube: &Running, node: &NodeRef, route: NodeRoute) {
     until("the route", async || {
-        edge.handle.router().routes(&node.name).node == route
+        kube.handle.router().routes(&node.name).node == route
     })
     .await;
 }
@@ -70,73 +70,73 @@ async fn shows(edge: &Running, node: &NodeRef, route: NodeRoute) {
 pub(crate) async fn a_request_changes_one_field_and_its_reset_is_reported(server: Server) {
     dead_node(&server, "a", &[]).await;
     set_info(&server, json!({"kubeletVersion": "v1.30.3+k3s1"})).await;
-    let (edge, node) = leader(&server, Mode::Enforce, true).await;
+    let (kube, node) = leader(&server, Mode::Enforce, true).await;
     let mut expected = status(&server).await;
     expected["nodeInfo"]["kubeProxyVersion"] = json!("v1.30.3+k3s1.swimlet");
-    send(&edge, &node);
-    shows(&edge, &node, NodeRoute::Requested).await;
+    send(&kube, &node);
+    shows(&kube, &node, NodeRoute::Requested).await;
     assert_eq!(status(&server).await, expected);
     set_info(&server, json!({"kubeProxyVersion": ""})).await;
-    shows(&edge, &node, NodeRoute::Idle).await;
-    assert_eq!(edge.handle.router().take_failed(), []);
+    shows(&kube, &node, NodeRoute::Idle).await;
+    assert_eq!(kube.handle.router().take_failed(), []);
 }
 
 pub(crate) async fn a_request_fails_if_the_node_changes_or_may_not_be_asked(server: Server) {
     dead_node(&server, "a", &[]).await;
-    let (edge, node) = leader(&server, Mode::Enforce, true).await;
+    let (kube, node) = leader(&server, Mode::Enforce, true).await;
     let before = status(&server).await["nodeInfo"].take();
 
     let replaced = NodeRef {
         uid: "another".into(),
         ..node.clone()
     };
-    send(&edge, &replaced);
-    fails(&edge).await;
+    send(&kube, &replaced);
+    fails(&kube).await;
 
     // The hold begins while the patch is in flight, and then stands.
     let mut patch = server.hold(request_to(Verb::Patch, "nodes"));
-    send(&edge, &node);
+    send(&kube, &node);
     reached(&mut patch).await;
     annotate(&server, json!({HOLD_ANNOTATION: "maintenance"})).await;
     patch.release();
-    fails(&edge).await;
-    send(&edge, &node);
-    fails(&edge).await;
+    fails(&kube).await;
+    send(&kube, &node);
+    fails(&kube).await;
 
     annotate(&server, json!({HOLD_ANNOTATION: null})).await;
     set_unknown(&server.client().unwrap(), "a", "NodeStatusUnknown").await;
-    send(&edge, &node);
-    fails(&edge).await;
+    send(&kube, &node);
+    fails(&kube).await;
     assert_eq!(status(&server).await["nodeInfo"], before);
 }
 
 pub(crate) async fn requests_are_off_in_observe_mode_and_by_the_setting(server: Server) {
     dead_node(&server, "a", &[]).await;
     for (mode, through_nodes) in [(Mode::Observe, true), (Mode::Enforce, false)] {
-        let (edge, node) = leader(&server, mode, through_nodes).await;
-        assert_eq!(edge.handle.router().routes(&node.name).node, NodeRoute::Off);
-        edge.stopped().await.unwrap();
+        let (kube, node) = leader(&server, mode, through_nodes).await;
+        assert_eq!(kube.handle.router().routes(&node.name).node, NodeRoute::Off);
+        kube.stopped().await.unwrap();
     }
 }
 
 pub(crate) async fn a_pod_that_does_not_run_is_reported_with_its_state(server: Server) {
     let pods: Api<Pod> = Api::namespaced(server.client().unwrap(), "swimlet-system");
     make_running(&pods, agent_pod("agent-a", "a")).await;
-    let mut edge = Running::with_routes(server.config(), Mode::Enforce, false);
-    let agent_runs = |edge: &Running| {
-        edge.handle
+    let mut kube = Running::with_routes(server.config(), Mode::Enforce, false);
+    let agent_runs = |kube: &Running| {
+        kube.handle
             .router()
             .routes(&"a".parse().unwrap())
             .agent_runs
     };
-    let running = next_pod(&mut edge, "a").await;
-    assert!(running.is_some() && agent_runs(&edge));
+    let running = next_pod(&mut kube, "a").await;
+    assert!(running.is_some() && agent_runs(&kube));
     let container = json!({"name": "swimlet", "image": "i", "imageID": "", "ready": false,
         "restartCount": 0, "state": {"waiting": {"reason": "ImagePullBackOff"}}});
     let patch = Patch::Merge(json!({"status": {"containerStatuses": [container]}}));
     pods.patch_status("agent-a", &PatchParams::default(), &patch)
         .await
         .unwrap();
-    assert_eq!(next_pod(&mut edge, "a").await, running);
-    assert!(!agent_runs(&edge));
+    assert_eq!(next_pod(&mut kube, "a").await, running);
+    assert!(!agent_runs(&kube));
 }

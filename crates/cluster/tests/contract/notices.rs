@@ -8,14 +8,14 @@ use swimlet_verdict::{Brake, Notice};
 
 use crate::server::Server;
 use crate::support::{Setup, our_requests, value};
-use swimlet_fixtures::edge::until;
+use swimlet_fixtures::kube_client::until;
 
 /// Notices about a node go on its Node, and those about the cluster on the leader Lease.
 pub(crate) async fn notices_become_deduplicated_events(server: Server) {
     let Setup {
         server,
         client,
-        edge,
+        kube,
         seen,
     } = Setup::of(server, Mode::Observe, &[]).await;
     let node = seen.node.name.clone();
@@ -41,9 +41,9 @@ pub(crate) async fn notices_become_deduplicated_events(server: Server) {
             brake: Brake::Share,
         },
     ] {
-        edge.handle.notice(&notice);
+        kube.handle.notice(&notice);
     }
-    let stats = edge.handle.stats().events.clone();
+    let stats = kube.handle.stats().events.clone();
     until("all are handled", async || {
         value(&stats.created) == 5 && value(&stats.repeated) == 1
     })

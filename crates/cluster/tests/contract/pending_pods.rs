@@ -16,7 +16,7 @@ use crate::support::{
     annotate, dead_node, objects, our_requests, pod_marker_list, reached, ready_status, set_ready,
     set_unknown, start, value,
 };
-use swimlet_fixtures::edge::{Running, decision, until};
+use swimlet_fixtures::kube_client::{Running, decision, until};
 
 const OURS: &str = "NodeUnreachableFromPeers";
 const IN_TREE: &str = "NodeStatusUnknown";
@@ -29,9 +29,9 @@ pub(crate) async fn pods_under_another_writers_unknown_are_marked_only_if_it_is_
         dead_node(&server, node, &[&format!("web-{node}")]).await;
         set_unknown(&client, node, reason).await;
     }
-    let edge = start(&server, Mode::Enforce);
+    let kube = start(&server, Mode::Enforce);
     until("two Nodes are finished", async || {
-        let handle = &edge.handle;
+        let handle = &kube.handle;
         handle.confirm_unreachable(|node| node.name.as_str() != "a");
         value(&handle.stats().pods.nodes) >= 2
     })
@@ -40,7 +40,7 @@ pub(crate) async fn pods_under_another_writers_unknown_are_marked_only_if_it_is_
         assert_eq!(ready_status(&client, "Pod", pod).await, status, "{pod}");
     }
     assert_eq!(lists(&server, "a"), 0);
-    assert_eq!(edge.handle.pods_pending(), Some(Vec::new()));
+    assert_eq!(kube.handle.pods_pending(), Some(Vec::new()));
     assert!(our_requests(&server, "nodes", "status", Verb::Patch).is_empty());
 }
 
@@ -49,14 +49,14 @@ pub(crate) async fn an_answer_stops_the_marking_under_another_writers_unknown(se
     let client = server.client().unwrap();
     dead_node(&server, "a", &["web"]).await;
     set_unknown(&client, "a", IN_TREE).await;
-    let mut edge = start(&server, Mode::Enforce);
+    let mut kube = start(&server, Mode::Enforce);
     let answers = Decision {
         verdict: Verdict::AgentMissing,
-        ..decision(&edge.node("a").await)
+        ..decision(&kube.node("a").await)
     };
-    edge.leads().await;
-    let handle = &edge.handle;
-    let ways: [&dyn Fn(); 2] = [&|| edge.decide(answers.clone()), &|| {
+    kube.leads().await;
+    let handle = &kube.handle;
+    let ways: [&dyn Fn(); 2] = [&|| kube.decide(answers.clone()), &|| {
         handle.confirm_unreachable(|_| false);
     }];
     for (refute, given_up) in ways.into_iter().zip(1..) {
@@ -78,14 +78,14 @@ pub(crate) async fn a_pause_leaves_pods_pending_until_an_operator_or_its_end_mar
     server: Server,
 ) {
     let client = server.client().unwrap();
-    let edge = start(&server, Mode::Enforce);
-    edge.leads().await;
+    let kube = start(&server, Mode::Enforce);
+    kube.leads().await;
     pause(&client, Some("a drill")).await;
-    until("it is paused", async || edge.handle.pause().is_some()).await;
-    two_nodes_stay_pending(&server, &edge, None).await;
-    an_operator_finishes(&client, &edge, "a", &["b"]).await;
+    until("it is paused", async || kube.handle.pause().is_some()).await;
+    two_nodes_stay_pending(&server, &kube, None).await;
+    an_operator_finishes(&client, &kube, "a", &["b"]).await;
     pause(&client, None).await;
-    until_pending(&edge, &[]).await;
+    until_pending(&kube, &[]).await;
     assert_eq!(ready_status(&client, "Pod", "web-b").await, "False");
 }
 
@@ -93,20 +93,20 @@ pub(crate) async fn a_hold_leaves_pods_pending_until_an_operator_or_its_end_mark
     server: Server,
 ) {
     let client = server.client().unwrap();
-    let edge = start(&server, Mode::Enforce);
-    two_nodes_stay_pending(&server, &edge, Some("disk swap")).await;
-    an_operator_finishes(&client, &edge, "b", &["a"]).await;
+    let kube = start(&server, Mode::Enforce);
+    two_nodes_stay_pending(&server, &kube, Some("disk swap")).await;
+    an_operator_finishes(&client, &kube, "b", &["a"]).await;
     annotate(&client, "a", json!({HOLD_ANNOTATION: null})).await;
-    until_pending(&edge, &[]).await;
+    until_pending(&kube, &[]).await;
     assert_eq!(ready_status(&client, "Pod", "web-a").await, "False");
 }
 
 pub(crate) async fn observe_leaves_pods_pending_until_an_operator_marks_them(server: Server) {
     let client = server.client().unwrap();
-    let edge = start(&server, Mode::Observe);
-    two_nodes_stay_pending(&server, &edge, None).await;
-    an_operator_finishes(&client, &edge, "a", &["b"]).await;
-    an_operator_finishes(&client, &edge, "b", &[]).await;
+    let kube = start(&server, Mode::Observe);
+    two_nodes_stay_pending(&server, &kube, None).await;
+    an_operator_finishes(&client, &kube, "a", &["b"]).await;
+    an_operator_finishes(&client, &kube, "b", &[]).await;
     assert!(our_requests(&server, "pods", "status", Verb::Patch).is_empty());
 }
 
@@ -147,14 +147,14 @@ pub(crate) async fn an_operator_marks_nothing_on_an_outdated_read(server: Server
 }
 
 /// Node `a` gets swimlet's Unknown and `b` that of Kubernetes. The aggregator only lists their pods.
-async fn two_nodes_stay_pending(server: &Server, edge: &Running, hold: Option<&str>) {
+async fn two_nodes_stay_pending(server: &Server, kube: &Running, hold: Option<&str>) {
     let client = server.client().unwrap();
     for (node, reason) in [("a", OURS), ("b", IN_TREE)] {
         dead_node(server, node, &[&format!("web-{node}")]).await;
         annotate(&client, node, json!({HOLD_ANNOTATION: hold})).await;
         set_unknown(&client, node, reason).await;
     }
-    until_pending(edge, &["a", "b"]).await;
+    until_pending(kube, &["a", "b"]).await;
     until("a pass over each has ended", async || {
         lists(server, "a") >= 2 && lists(server, "b") >= 2
     })
@@ -162,7 +162,7 @@ async fn two_nodes_stay_pending(server: &Server, edge: &Running, hold: Option<&s
     assert!(our_requests(server, "pods", "status", Verb::Patch).is_empty());
 }
 
-async fn an_operator_finishes(client: &Client, edge: &Running, name: &str, left: &[&str]) {
+async fn an_operator_finishes(client: &Client, kube: &Running, name: &str, left: &[&str]) {
     let nodes = unknown_nodes(client).await.unwrap();
     let node = nodes.iter().find(|it| it.node().name.as_str() == name);
     let node = node.unwrap();
@@ -172,14 +172,14 @@ async fn an_operator_finishes(client: &Client, edge: &Running, name: &str, left:
     assert_eq!((outcome.marked, outcome.complete), (1, Ok(true)));
     let pod = format!("web-{name}");
     assert_eq!(ready_status(client, "Pod", &pod).await, "False");
-    until_pending(edge, left).await;
+    until_pending(kube, left).await;
 }
 
 /// Waits until exactly these Nodes are pending, with a judge that finds every node unreachable.
-async fn until_pending(edge: &Running, names: &[&str]) {
+async fn until_pending(kube: &Running, names: &[&str]) {
     until(&format!("{names:?} are pending"), async || {
-        edge.handle.confirm_unreachable(|_| true);
-        edge.handle.pods_pending().is_some_and(|nodes| {
+        kube.handle.confirm_unreachable(|_| true);
+        kube.handle.pods_pending().is_some_and(|nodes| {
             let mut pending: Vec<_> = nodes.iter().map(|node| node.name.as_str()).collect();
             pending.sort_unstable();
             pending == names

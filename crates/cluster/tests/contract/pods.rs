@@ -18,34 +18,34 @@ use crate::support::{
     Setup, annotate, dead_node, decide_and_hold, objects, our_requests, pod_marker_list, reached,
     read, ready_status, request_to, set_ready, set_unknown, start, start_with, status_patch, value,
 };
-use swimlet_fixtures::edge::{RELAXED, Running, condition, config, decision, until};
+use swimlet_fixtures::kube_client::{RELAXED, Running, condition, config, decision, until};
 
 /// The previous leader died after marking the Node.
 pub(crate) async fn a_new_leader_marks_the_pods_that_its_predecessor_missed(server: Server) {
     let client = server.client().unwrap();
     dead_node(&server, "a", &["web"]).await;
     set_unknown(&client, "a", "NodeUnreachableFromPeers").await;
-    let edge = start(&server, Mode::Enforce);
+    let kube = start(&server, Mode::Enforce);
     until("the pod is marked", async || {
         condition(&read(&client, "Pod", "web").await, "Ready")["status"] == "False"
     })
     .await;
-    edge.stopped().await.unwrap();
+    kube.stopped().await.unwrap();
 }
 
 pub(crate) async fn marking_stops_when_the_node_recovers(server: Server) {
     let Setup {
         server,
         client,
-        mut edge,
+        mut kube,
         seen,
     } = Setup::of(server, Mode::Enforce, &["web"]).await;
     let mut hold = server.hold(pod_marker_list());
-    edge.write(&decision(&seen)).await;
+    kube.write(&decision(&seen)).await;
     reached(&mut hold).await;
     set_ready(&client, "a", "True", "KubeletReady", "2030-01-01T00:00:00Z").await;
     loop {
-        let ready = edge.node("a").await.ready.unwrap();
+        let ready = kube.node("a").await.ready.unwrap();
         if ready.status == ReadyStatus::True
             && ready.heartbeat > seen.ready.as_ref().unwrap().heartbeat
         {
@@ -53,7 +53,7 @@ pub(crate) async fn marking_stops_when_the_node_recovers(server: Server) {
         }
     }
     hold.release();
-    let stats = edge.handle.stats().pods.clone();
+    let stats = kube.handle.stats().pods.clone();
     until("the pass is interrupted", async || {
         stats.overtaken.load(std::sync::atomic::Ordering::Relaxed) > 0
     })
@@ -80,19 +80,19 @@ async fn pods_wait_after(server: Server, verdict: Verdict) -> bool {
     dead_node(&server, "a", &["web"]).await;
     // Only the writer reports the mark, so no pass starts before its attempt has ended.
     let _watch = server.hold(request_to(Verb::Watch, "nodes"));
-    let mut edge = start_with(&server, config("agg-0", Mode::Enforce), RELAXED);
-    let seen = edge.node("a").await;
-    edge.leads().await;
-    let patch = decide_and_hold(&server, &mut edge, &seen, status_patch()).await;
+    let mut kube = start_with(&server, config("agg-0", Mode::Enforce), RELAXED);
+    let seen = kube.node("a").await;
+    kube.leads().await;
+    let patch = decide_and_hold(&server, &mut kube, &seen, status_patch()).await;
     let withdrawal = Decision {
         verdict,
         ..decision(&seen)
     };
-    edge.decide(withdrawal);
+    kube.decide(withdrawal);
     patch.release();
-    assert_eq!(edge.outcome().await, WriteOutcome::Written);
+    assert_eq!(kube.outcome().await, WriteOutcome::Written);
     // A pass that may write ends without a second list.
-    let stats = edge.handle.stats().pods.clone();
+    let stats = kube.handle.stats().pods.clone();
     let lists = || {
         let requests = server.requests().into_iter();
         requests
@@ -110,12 +110,12 @@ pub(crate) async fn a_pod_that_changes_meanwhile_is_read_again_and_marked(server
     let Setup {
         server,
         client,
-        mut edge,
+        mut kube,
         seen,
     } = Setup::of(server, Mode::Enforce, &["web"]).await;
     let patch = request_to(Verb::Patch, "pods");
     let mut hold = server.hold(patch);
-    edge.write(&decision(&seen)).await;
+    kube.write(&decision(&seen)).await;
     reached(&mut hold).await;
     let label = json!({"metadata": {"labels": {"touched": "yes"}}});
     let pods = objects(&client, "Pod", "pods", true);
@@ -124,7 +124,7 @@ pub(crate) async fn a_pod_that_changes_meanwhile_is_read_again_and_marked(server
         .unwrap();
     hold.release();
     // The Pod changes before the response to the patch is logged.
-    let stats = edge.handle.stats().pods.clone();
+    let stats = kube.handle.stats().pods.clone();
     until("the pass is done", async || value(&stats.nodes) == 1).await;
     assert_eq!(ready_status(&client, "Pod", "web").await, "False");
     let codes: Vec<u16> = our_requests(&server, "pods", "status", Verb::Patch)
@@ -141,11 +141,11 @@ pub(crate) async fn the_node_is_read_again_before_a_delayed_pod_patch(server: Se
     dead_node(&server, "a", &pods).await;
     // Block the watch, so that the cache keeps the listed Node.
     let _watch = server.hold(request_to(Verb::Watch, "nodes"));
-    let mut edge = start(&server, Mode::Enforce);
-    let seen = edge.node("a").await;
-    edge.leads().await;
+    let mut kube = start(&server, Mode::Enforce);
+    let seen = kube.node("a").await;
+    kube.leads().await;
     let mut holds = [(); 2].map(|()| server.hold(request_to(Verb::Patch, "pods")));
-    edge.write(&decision(&seen)).await;
+    kube.write(&decision(&seen)).await;
     let mut held = BTreeSet::new();
     for hold in &mut holds {
         held.insert(reached(hold).await.name.unwrap());
@@ -156,7 +156,7 @@ pub(crate) async fn the_node_is_read_again_before_a_delayed_pod_patch(server: Se
     for hold in holds {
         hold.release();
     }
-    let stats = edge.handle.stats().pods.clone();
+    let stats = kube.handle.stats().pods.clone();
     until("the pass is interrupted", async || {
         value(&stats.overtaken) > 0
     })
@@ -178,12 +178,12 @@ pub(crate) async fn pods_are_all_marked_through_a_slow_server(server: Server) {
     let Setup {
         server,
         client,
-        mut edge,
+        mut kube,
         seen,
     } = Setup::of(server, Mode::Enforce, &pods).await;
     server.delay_all(request_to(Verb::Patch, "pods"), Duration::from_millis(300));
-    edge.write(&decision(&seen)).await;
-    let stats = edge.handle.stats().pods.clone();
+    kube.write(&decision(&seen)).await;
+    let stats = kube.handle.stats().pods.clone();
     until("all are handled", async || value(&stats.nodes) == 1).await;
     assert_eq!(ready_status(&client, "Pod", "p25").await, "False");
     assert_eq!(value(&stats.marked), 16);
@@ -195,14 +195,14 @@ pub(crate) async fn a_429_suspends_the_marking_of_pods(server: Server) {
     let pods = ["p1", "p2", "p3", "p4", "p5", "p6", "p7", "p8", "p9"];
     let Setup {
         server,
-        mut edge,
+        mut kube,
         seen,
         ..
     } = Setup::of(server, Mode::Enforce, &pods).await;
     let patch = request_to(Verb::Patch, "pods");
     server.answer_all(patch, Answer::too_many_requests(5));
-    edge.write(&decision(&seen)).await;
-    let stats = edge.handle.stats().pods.clone();
+    kube.write(&decision(&seen)).await;
+    let stats = kube.handle.stats().pods.clone();
     until("a patch is throttled", async || value(&stats.failed) > 0).await;
     let asked = our_requests(&server, "pods", "status", Verb::Patch).len();
     assert!(asked < pods.len(), "{asked}");
@@ -215,14 +215,14 @@ pub(crate) async fn hanging_pod_patches_do_not_block_other_pods(server: Server) 
     let Setup {
         server,
         client,
-        mut edge,
+        mut kube,
         seen,
     } = Setup::of(server, Mode::Enforce, &["p1", "p2", "p3", "p4"]).await;
     for name in ["p1", "p2"] {
         let patch = request_to(Verb::Patch, "pods").name(name);
         server.delay_all(patch, Duration::from_secs(60));
     }
-    edge.write(&decision(&seen)).await;
+    kube.write(&decision(&seen)).await;
     until("the others are marked", async || {
         ready_status(&client, "Pod", "p3").await == "False"
             && ready_status(&client, "Pod", "p4").await == "False"
@@ -234,12 +234,12 @@ pub(crate) async fn hanging_pod_patches_do_not_block_other_pods(server: Server) 
 pub(crate) async fn pods_are_listed_from_the_api_servers_cache(server: Server) {
     let Setup {
         server,
-        mut edge,
+        mut kube,
         seen,
         ..
     } = Setup::of(server, Mode::Enforce, &["web"]).await;
-    edge.write(&decision(&seen)).await;
-    let stats = edge.handle.stats().pods.clone();
+    kube.write(&decision(&seen)).await;
+    let stats = kube.handle.stats().pods.clone();
     until("the pods are handled", async || value(&stats.nodes) == 1).await;
     let mut of_all = server.requests();
     of_all.retain(|request| pod_marker_list().matches(request));
@@ -256,15 +256,15 @@ pub(crate) async fn a_hold_stops_the_marking_of_pods(server: Server) {
     let client = server.client().unwrap();
     dead_node(&server, "a", &["web"]).await;
     let _watch = server.hold(request_to(Verb::Watch, "nodes"));
-    let mut edge = start(&server, Mode::Enforce);
-    let seen = edge.node("a").await;
-    edge.leads().await;
+    let mut kube = start(&server, Mode::Enforce);
+    let seen = kube.node("a").await;
+    kube.leads().await;
     let mut list = server.hold(pod_marker_list());
-    edge.write(&decision(&seen)).await;
+    kube.write(&decision(&seen)).await;
     reached(&mut list).await;
     annotate(&client, "a", json!({"swimlet.dev/hold": ""})).await;
     list.release();
-    let stats = edge.handle.stats().pods.clone();
+    let stats = kube.handle.stats().pods.clone();
     until("the pass is interrupted", async || {
         value(&stats.overtaken) > 0
     })
@@ -302,16 +302,16 @@ pub(crate) async fn in_the_external_regime_pods_are_marked_at_once(server: Serve
     gauge.spawn(serve_gauge(listener, "external"));
     let clients = Clients::from_config(server.config()).unwrap();
     let clients = clients.with_controllers(&[address.parse().unwrap()]);
-    let mut edge = Running::with_clients(clients.unwrap(), config("agg-0", Mode::Enforce));
-    edge.next("the regime", |input| match input {
+    let mut kube = Running::with_clients(clients.unwrap(), config("agg-0", Mode::Enforce));
+    kube.next("the regime", |input| match input {
         Input::Regime(seen) => (seen.regime == Some(Regime::External)).then_some(()),
         _ => None,
     })
     .await;
-    edge.leads().await;
-    let seen = edge.last_seen("a").await;
+    kube.leads().await;
+    let seen = kube.last_seen("a").await;
     let began = Instant::now();
-    edge.write(&decision(&seen)).await;
+    kube.write(&decision(&seen)).await;
     until("the pod is marked", async || {
         ready_status(&client, "Pod", "web").await == "False"
     })

@@ -16,7 +16,7 @@ use crate::support::{
     set_unknown, start, status_patch, value,
 };
 use swimlet_fixtures::control_plane::{agent_pod, make_running};
-use swimlet_fixtures::edge::{PATIENCE, Running, config, decision, until};
+use swimlet_fixtures::kube_client::{PATIENCE, Running, config, decision, until};
 
 const LABEL: &str = "example.com/mode";
 
@@ -48,20 +48,20 @@ pub(crate) async fn each_node_is_handled_in_its_own_mode(server: Server) {
     dead_node(&server, "a", &["web-a"]).await;
     dead_node(&server, "b", &["web-b"]).await;
     label(&client, "a", Mode::Enforce).await;
-    let mut edge = start(&server, Mode::Observe);
-    let (a, b) = (edge.last_seen("a").await, edge.last_seen("b").await);
-    edge.leads().await;
-    edge.handle.set_policy_resolver(by_label());
+    let mut kube = start(&server, Mode::Observe);
+    let (a, b) = (kube.last_seen("a").await, kube.last_seen("b").await);
+    kube.leads().await;
+    kube.handle.set_policy_resolver(by_label());
     assert_eq!(
-        edge.handle.take_policy_changes(),
+        kube.handle.take_policy_changes(),
         std::slice::from_ref(&a.node)
     );
-    assert_eq!(edge.handle.policy(&a.node), policy(Mode::Enforce));
-    assert_eq!(edge.handle.policy(&b.node), None);
+    assert_eq!(kube.handle.policy(&a.node), policy(Mode::Enforce));
+    assert_eq!(kube.handle.policy(&b.node), None);
 
-    edge.assert_outcome(&decision(&b), WriteOutcome::WouldWrite)
+    kube.assert_outcome(&decision(&b), WriteOutcome::WouldWrite)
         .await;
-    edge.write(&decision(&a)).await;
+    kube.write(&decision(&a)).await;
     until("both Nodes and one pod have an Event", async || {
         let events = events(&client).await;
         let expected = [
@@ -89,25 +89,25 @@ pub(crate) async fn each_node_is_handled_in_its_own_mode(server: Server) {
 pub(crate) async fn a_policy_change_supersedes_a_decision_in_flight(server: Server) {
     let Setup {
         server,
-        mut edge,
+        mut kube,
         seen,
         ..
     } = Setup::of(server, Mode::Enforce, &[]).await;
     for (old, new) in [(None, Mode::Observe), (Some(Mode::Observe), Mode::Enforce)] {
-        edge.handle
+        kube.handle
             .set_policy_resolver(PolicyResolver::new(move |_| policy(old?)));
-        let read = decide_and_hold(&server, &mut edge, &seen, request_to(Verb::Get, "nodes")).await;
-        edge.handle.set_policy_resolver(for_all(new));
+        let read = decide_and_hold(&server, &mut kube, &seen, request_to(Verb::Get, "nodes")).await;
+        kube.handle.set_policy_resolver(for_all(new));
         read.release();
-        assert_eq!(edge.outcome().await, WriteOutcome::Superseded);
+        assert_eq!(kube.outcome().await, WriteOutcome::Superseded);
     }
     // The judge has not learnt of the policy yet.
-    edge.handle
+    kube.handle
         .submit(Submission::new(decision(&seen), None))
         .unwrap();
-    assert_eq!(edge.outcome().await, WriteOutcome::Superseded);
+    assert_eq!(kube.outcome().await, WriteOutcome::Superseded);
     assert!(our_requests(&server, "nodes", "status", Verb::Patch).is_empty());
-    edge.write(&decision(&seen)).await;
+    kube.write(&decision(&seen)).await;
 }
 
 /// The Node is moved to observe mode while the watch lags.
@@ -115,17 +115,17 @@ pub(crate) async fn a_label_that_the_watch_has_not_seen_stops_the_write(server: 
     let client = server.client().unwrap();
     dead_node(&server, "a", &[]).await;
     server.delay_all(request_to(Verb::Watch, "nodes"), PATIENCE);
-    let (mut edge, seen) = enforcing_leader(&server).await;
+    let (mut kube, seen) = enforcing_leader(&server).await;
 
-    let patch = decide_and_hold(&server, &mut edge, &seen, status_patch()).await;
+    let patch = decide_and_hold(&server, &mut kube, &seen, status_patch()).await;
     label(&client, "a", Mode::Observe).await;
     patch.release();
-    assert_eq!(edge.outcome().await, WriteOutcome::Conflict);
+    assert_eq!(kube.outcome().await, WriteOutcome::Conflict);
 
-    edge.assert_outcome(&decision(&seen), WriteOutcome::Superseded)
+    kube.assert_outcome(&decision(&seen), WriteOutcome::Superseded)
         .await;
     assert_eq!(
-        edge.handle.policy(&seen.node),
+        kube.handle.policy(&seen.node),
         None,
         "the watch must not have seen the label"
     );
@@ -137,22 +137,22 @@ pub(crate) async fn a_label_that_the_watch_has_not_seen_stops_the_marking_of_pod
     dead_node(&server, "a", &["web"]).await;
     set_unknown(&client, "a", "NodeStatusUnknown").await;
     server.delay_all(request_to(Verb::Watch, "nodes"), PATIENCE);
-    let (edge, seen) = enforcing_leader(&server).await;
+    let (kube, seen) = enforcing_leader(&server).await;
     label(&client, "a", Mode::Observe).await;
-    edge.handle.confirm_unreachable(|_| true);
-    let stats = &edge.handle.stats().pods;
+    kube.handle.confirm_unreachable(|_| true);
+    let stats = &kube.handle.stats().pods;
     until("a pass has ended", async || {
         value(&stats.overtaken) + value(&stats.nodes) > 0
     })
     .await;
     assert_eq!(
-        edge.handle.policy(&seen.node),
+        kube.handle.policy(&seen.node),
         None,
         "the watch must not have seen the label"
     );
     assert_eq!(ready_status(&client, "Pod", "web").await, "True");
 
-    edge.handle.set_policy_resolver(for_all(Mode::Enforce));
+    kube.handle.set_policy_resolver(for_all(Mode::Enforce));
     until("the pod is marked", async || {
         ready_status(&client, "Pod", "web").await == "False"
     })
@@ -169,21 +169,21 @@ pub(crate) async fn heartbeat_requests_follow_each_nodes_mode(server: Server) {
     }
     let clients = Clients::from_config(server.config()).unwrap();
     let config = config("agg-0", Mode::Observe);
-    let mut edge = Running::with_heartbeats(clients, config, HeartbeatRequests::Auto);
-    edge.handle.set_policy_resolver(by_label());
-    edge.leads().await;
+    let mut kube = Running::with_heartbeats(clients, config, HeartbeatRequests::Auto);
+    kube.handle.set_policy_resolver(by_label());
+    kube.leads().await;
 
     label(&client, "b", Mode::Enforce).await;
-    let b = next_pod(&mut edge, "b").await.unwrap();
-    edge.handle.request_heartbeat(request("b", &b)).unwrap();
-    let b = next_pod(&mut edge, "b").await.unwrap();
+    let b = next_pod(&mut kube, "b").await.unwrap();
+    kube.handle.request_heartbeat(request("b", &b)).unwrap();
+    let b = next_pod(&mut kube, "b").await.unwrap();
     assert_eq!(b.requested, 2);
 
     label(&client, "b", Mode::Observe).await;
-    assert_eq!(next_pod(&mut edge, "b").await, None);
+    assert_eq!(next_pod(&mut kube, "b").await, None);
     label(&client, "a", Mode::Enforce).await;
-    assert!(next_pod(&mut edge, "a").await.is_some());
-    assert!(edge.handle.request_heartbeat(request("b", &b)).is_err());
+    assert!(next_pod(&mut kube, "a").await.is_some());
+    assert!(kube.handle.request_heartbeat(request("b", &b)).is_err());
     let patches = || our_requests(&server, "pods", "", Verb::Patch).len();
     until("the patch is answered", async || patches() > 0).await;
     assert_eq!(patches(), 1);
@@ -191,11 +191,11 @@ pub(crate) async fn heartbeat_requests_follow_each_nodes_mode(server: Server) {
 
 /// Starts a leader whose default is enforce mode, and returns it with Node "a".
 async fn enforcing_leader(server: &Server) -> (Running, NodeSeen) {
-    let mut edge = start(server, Mode::Enforce);
-    edge.handle.set_policy_resolver(by_label());
-    let seen = edge.node("a").await;
-    edge.leads().await;
-    (edge, seen)
+    let mut kube = start(server, Mode::Enforce);
+    kube.handle.set_policy_resolver(by_label());
+    let seen = kube.node("a").await;
+    kube.leads().await;
+    (kube, seen)
 }
 
 fn request(node: &str, pod: &AgentPod) -> HeartbeatRequest {

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::server::Server;
-use swimlet_fixtures::edge::PATIENCE;
+use swimlet_fixtures::kube_client::PATIENCE;
 
 pub(crate) fn object<T: DeserializeOwned>(json: Value) -> T {
     serde_json::from_value(json).expect("fits its type")

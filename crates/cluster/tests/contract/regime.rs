@@ -14,16 +14,16 @@ use tokio::task::JoinSet;
 
 use crate::server::Server;
 use crate::support::{our_requests, start};
-use swimlet_fixtures::edge::{PATIENCE, Running, config};
+use swimlet_fixtures::kube_client::{PATIENCE, Running, config};
 
 async fn observed(server: &Server) -> RegimeSeen {
-    let mut edge = start(server, Mode::Observe);
-    let seen = edge.next("the regime", |input| match input {
+    let mut kube = start(server, Mode::Observe);
+    let seen = kube.next("the regime", |input| match input {
         Input::Regime(seen) => Some(seen),
         _ => None,
     });
     let seen = seen.await;
-    let mut shown = edge.handle.regime();
+    let mut shown = kube.handle.regime();
     let reported = shown.wait_for(|report| report.seen() == seen);
     let reported = tokio::time::timeout(PATIENCE, reported).await;
     let report = reported.expect("the report follows").unwrap().clone();
@@ -63,9 +63,9 @@ pub(crate) async fn proof_checks_follow_a_changed_grace_period_in_both_direction
         pods.create(&PostParams::default(), &pod).await.unwrap();
     };
     run_with("3m").await;
-    let mut edge = start(&server, Mode::Observe);
+    let mut kube = start(&server, Mode::Observe);
     for (suffice, next_grace) in [(false, Some("50s")), (true, Some("10m")), (false, None)] {
-        let sent = edge.next("whether Leases suffice", |input| match input {
+        let sent = kube.next("whether Leases suffice", |input| match input {
             Input::LeasesSuffice(sent) => Some(sent),
             _ => None,
         });
@@ -102,13 +102,13 @@ pub(crate) async fn the_external_regime_is_detected_from_controller_manager_metr
         }
         let clients = Clients::from_config(server.config()).unwrap();
         let clients = clients.with_controllers(&addresses).unwrap();
-        let edge = Running::with_clients(clients, config("agg-0", Mode::Observe));
-        let mut shown = edge.handle.regime();
+        let kube = Running::with_clients(clients, config("agg-0", Mode::Observe));
+        let mut shown = kube.handle.regime();
         let reported = shown.wait_for(|report| !report.because.is_empty());
         let reported = tokio::time::timeout(PATIENCE, reported).await;
         let report = reported.expect("a report comes").unwrap().clone();
         assert_eq!(report.regime, regime, "{sources:?}: {}", report.because);
-        edge.stopped().await.unwrap();
+        kube.stopped().await.unwrap();
     }
 }
 

@@ -21,7 +21,7 @@ pub(crate) const TEST_LABEL: &str = "swimlet.dev/test";
 pub(crate) struct Server {
     proxy: Standin,
     /// swimlet's credentials. On the real server they have only the shipped permissions.
-    edge: AuthInfo,
+    aggregator: AuthInfo,
 }
 
 impl Server {
@@ -33,7 +33,7 @@ impl Server {
         };
         Self {
             proxy: Standin::start(options).await.unwrap(),
-            edge: AuthInfo::default(),
+            aggregator: AuthInfo::default(),
         }
     }
 
@@ -41,19 +41,19 @@ impl Server {
     pub(crate) async fn real(cluster: &ControlPlane) -> Self {
         clean(&cluster.client(&User::Admin).await.unwrap()).await;
         let admin = config(cluster, &User::Admin).await;
-        let edge = config(cluster, &aggregator()).await;
+        let aggregator = config(cluster, &aggregator()).await;
         Self {
             proxy: Standin::in_front_of(admin, Options::default())
                 .await
                 .unwrap(),
-            edge: edge.auth_info,
+            aggregator: aggregator.auth_info,
         }
     }
 
     /// Returns swimlet's client configuration. The proxy's own clients are administrators.
     pub(crate) fn config(&self) -> Config {
         let mut config = self.proxy.config("replaced");
-        config.auth_info = self.edge.clone();
+        config.auth_info = self.aggregator.clone();
         config
     }
 }

@@ -15,13 +15,13 @@ use swimlet_standin::{
 use swimlet_verdict::{NodeSeen, WriteOutcome};
 
 use super::server::Server;
-use swimlet_fixtures::edge::{PATIENCE, RELAXED, Running, config, decision};
+use swimlet_fixtures::kube_client::{PATIENCE, RELAXED, Running, config, decision};
 
 /// A Node "a" whose kubelet has died, and a leader that has seen the Node.
 pub(crate) struct Setup {
     pub(crate) server: Server,
     pub(crate) client: Client,
-    pub(crate) edge: Running,
+    pub(crate) kube: Running,
     pub(crate) seen: NodeSeen,
 }
 
@@ -37,13 +37,13 @@ impl Setup {
         deadlines: Deadlines,
     ) -> Self {
         dead_node(&server, "a", pods).await;
-        let mut edge = start_with(&server, config("agg-0", mode), deadlines);
-        let seen = edge.node("a").await;
-        edge.leads().await;
+        let mut kube = start_with(&server, config("agg-0", mode), deadlines);
+        let seen = kube.node("a").await;
+        kube.leads().await;
         Self {
             client: server.client().unwrap(),
             server,
-            edge,
+            kube,
             seen,
         }
     }
@@ -88,16 +88,16 @@ pub(crate) async fn reached(hold: &mut Hold) -> RequestRecord {
 /// Submits a decision, waits until the writer sends `request`, and returns the hold that blocks it.
 pub(crate) async fn decide_and_hold(
     server: &Server,
-    edge: &mut Running,
+    kube: &mut Running,
     seen: &NodeSeen,
     request: Matcher,
 ) -> Hold {
     let mut hold = server.hold(request);
-    edge.decide(decision(seen));
+    kube.decide(decision(seen));
     tokio::select! {
         biased;
         _ = reached(&mut hold) => {}
-        outcome = edge.outcome() => panic!("the attempt ended before the request: {outcome:?}"),
+        outcome = kube.outcome() => panic!("the attempt ended before the request: {outcome:?}"),
     }
     hold
 }
@@ -106,18 +106,18 @@ pub(crate) async fn decide_and_hold(
 /// once after it, and reports a failure.
 pub(crate) async fn assert_read_back(
     server: &Server,
-    edge: &mut Running,
+    kube: &mut Running,
     seen: &NodeSeen,
     answer: Option<Answer>,
 ) {
     let reads = || our_requests(server, "nodes", "", Verb::Get).len();
     let earlier = reads();
-    let patch = decide_and_hold(server, edge, seen, status_patch()).await;
+    let patch = decide_and_hold(server, kube, seen, status_patch()).await;
     assert_eq!(reads() - earlier, 1, "reads before the patch");
     if let Some(answer) = answer {
         patch.answer(answer);
     }
-    assert_eq!(edge.outcome().await, WriteOutcome::Failed);
+    assert_eq!(kube.outcome().await, WriteOutcome::Failed);
     assert_eq!(reads() - earlier, 2, "reads before and after the patch");
 }
 
@@ -251,7 +251,7 @@ pub(crate) fn pod_marker_list() -> Matcher {
 
 pub(crate) async fn ready_status(client: &Client, kind: &str, name: &str) -> String {
     let object = read(client, kind, name).await;
-    let ready = swimlet_fixtures::edge::condition(&object, "Ready");
+    let ready = swimlet_fixtures::kube_client::condition(&object, "Ready");
     ready["status"].as_str().unwrap().to_owned()
 }
 

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::raw_api::{create_node, nodes, object, within};
 use crate::server::Server;
-use swimlet_fixtures::edge::{config, until};
+use swimlet_fixtures::kube_client::{config, until};
 
 const NAMESPACE: &str = "swimlet-system";
 const NAME: &str = "swimlet-ca";
@@ -239,12 +239,12 @@ pub(crate) async fn a_deleted_node_is_reported_and_its_token_is_rejected(server:
     let clients = Clients::from_config(server.config()).unwrap();
     let client = clients.main.clone();
     let (reported, mut fates) = mpsc::channel(64);
-    let (edge, _handle, _inputs) = KubeClient::new(clients, config("agg-0", Mode::Observe));
-    let edge = edge.with_presence_callback(Arc::new(move |uid, fate| {
+    let (kube, _handle, _inputs) = KubeClient::new(clients, config("agg-0", Mode::Observe));
+    let kube = kube.with_presence_callback(Arc::new(move |uid, fate| {
         reported.try_send((uid.clone(), fate)).unwrap();
     }));
     let mut tasks = JoinSet::new();
-    tasks.spawn(edge.run(CancellationToken::new()));
+    tasks.spawn(kube.run(CancellationToken::new()));
     let mut expect_fate = async |uid: &NodeUid, fate: Presence| {
         let reported = async { while fates.recv().await.unwrap() != (uid.clone(), fate) {} };
         within("the Node's creation or deletion", reported).await;

@@ -8,7 +8,7 @@ use swimlet_verdict::{Input, LeaseRead, WriteOutcome};
 
 use crate::server::Server;
 use crate::support::{events, objects, read, start};
-use swimlet_fixtures::edge::{condition, decision, until};
+use swimlet_fixtures::kube_client::{condition, decision, until};
 
 const THEN: &str = "2026-01-02T03:04:05Z";
 
@@ -104,14 +104,14 @@ pub(crate) async fn unusual_nodes_are_marked_or_skipped_as_their_fields_require(
     for (index, (_, node, _)) in odd.iter().enumerate() {
         create(node.clone(), format!("n{index}")).await;
     }
-    let mut edge = start(&server, Mode::Enforce);
+    let mut kube = start(&server, Mode::Enforce);
     let listed = |input| (input == Input::NodesListed).then_some(());
-    edge.next("the end of the list", listed).await;
-    edge.leads().await;
+    kube.next("the end of the list", listed).await;
+    kube.leads().await;
     for (index, (what, _, expected)) in odd.iter().enumerate() {
         let name = format!("n{index}");
-        let decision = decision(&edge.last_seen(&name).await);
-        edge.assert_outcome(&decision, *expected).await;
+        let decision = decision(&kube.last_seen(&name).await);
+        kube.assert_outcome(&decision, *expected).await;
         if *expected == WriteOutcome::Written {
             let node = read(&client, "Node", &name).await;
             assert_eq!(condition(&node, "Ready")["status"], "Unknown", "{what}");
@@ -119,7 +119,7 @@ pub(crate) async fn unusual_nodes_are_marked_or_skipped_as_their_fields_require(
     }
     // The watch must tolerate them as the list does.
     create(no_port(), "late".to_owned()).await;
-    edge.node("late").await;
+    kube.node("late").await;
     until("the invalid expiry has an Event", async || {
         events(&client)
             .await
@@ -164,7 +164,7 @@ pub(crate) async fn an_unusual_lease_is_in_use_only_with_a_current_renew_time(se
             false,
         ),
     ];
-    let mut edge = start(&server, Mode::Observe);
+    let mut kube = start(&server, Mode::Observe);
     for (index, (what, spec, in_use)) in odd.into_iter().enumerate() {
         let name = format!("n{index}");
         let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name},
@@ -178,9 +178,9 @@ pub(crate) async fn an_unusual_lease_is_in_use_only_with_a_current_renew_time(se
         }
         let lease = serde_json::from_value(lease).unwrap();
         leases.create(&PostParams::default(), &lease).await.unwrap();
-        let seen = edge.node(&name).await;
-        edge.handle.read_lease(seen.node).unwrap();
-        let read = edge.next("the Lease", |input| match input {
+        let seen = kube.node(&name).await;
+        kube.handle.read_lease(seen.node).unwrap();
+        let read = kube.next("the Lease", |input| match input {
             Input::Lease { read, .. } => Some(read),
             _ => None,
         });

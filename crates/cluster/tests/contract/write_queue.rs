@@ -18,16 +18,16 @@ use crate::support::{
     Setup, dead_node, decide_and_hold, events, objects, our_requests, reached, request_to,
     short_lease, start, start_with, status_patch, value,
 };
-use swimlet_fixtures::edge::{PATIENCE, RELAXED, Running, config, decision, until};
+use swimlet_fixtures::kube_client::{PATIENCE, RELAXED, Running, config, decision, until};
 
 /// Scenario 24. Retry-After is honoured on a 429 and on an HTML 503, and no request is replayed.
 pub(crate) async fn the_writer_honours_retry_after_and_returns_queued_decisions(server: Server) {
     for name in ["a", "b", "c", "d"] {
         dead_node(&server, name, &[]).await;
     }
-    let mut edge = start(&server, Mode::Enforce);
-    let seen = every_node(&mut edge, 4).await;
-    edge.leads().await;
+    let mut kube = start(&server, Mode::Enforce);
+    let seen = every_node(&mut kube, 4).await;
+    kube.leads().await;
     for (refused, waits, answer) in [
         ("a", "b", Answer::too_many_requests(1)),
         (
@@ -43,22 +43,22 @@ pub(crate) async fn the_writer_honours_retry_after_and_returns_queued_decisions(
                 .filter(|request| of_node.matches(request))
                 .count()
         };
-        let sent = refuse(&server, &mut edge, &seen[refused], answer).await;
+        let sent = refuse(&server, &mut kube, &seen[refused], answer).await;
         // This decision is queued during the back-off, so both are returned to the judge.
-        edge.decide(decision(&seen[waits]));
+        kube.decide(decision(&seen[waits]));
         for _ in [refused, waits] {
-            assert_ne!(edge.outcome().await, WriteOutcome::Written);
+            assert_ne!(kube.outcome().await, WriteOutcome::Written);
         }
-        edge.write(&decision(&seen[waits])).await;
+        kube.write(&decision(&seen[waits])).await;
         assert!(sent.elapsed() >= Duration::from_secs(1));
         assert_eq!((patches(refused), patches(waits)), (1, 1));
     }
 }
 
 /// Gives the Node's patch `answer`, and waits until the writer has it. Returns when it was given.
-async fn refuse(server: &Server, edge: &mut Running, seen: &NodeSeen, answer: Answer) -> Instant {
-    let patch = decide_and_hold(server, edge, seen, status_patch()).await;
-    let failed = &edge.handle.stats().writer.failed;
+async fn refuse(server: &Server, kube: &mut Running, seen: &NodeSeen, answer: Answer) -> Instant {
+    let patch = decide_and_hold(server, kube, seen, status_patch()).await;
+    let failed = &kube.handle.stats().writer.failed;
     let (before, sent) = (value(failed), Instant::now());
     patch.answer(answer);
     until("the writer has the answer", async || value(failed) > before).await;
@@ -69,23 +69,23 @@ pub(crate) async fn an_alive_verdict_withdraws_a_queued_decision(server: Server)
     for name in ["a", "b"] {
         dead_node(&server, name, &[]).await;
     }
-    let mut edge = start(&server, Mode::Enforce);
-    let (a, b) = (edge.node("a").await, edge.node("b").await);
-    edge.leads().await;
-    refuse(&server, &mut edge, &a, Answer::too_many_requests(1)).await;
-    edge.decide(decision(&b));
+    let mut kube = start(&server, Mode::Enforce);
+    let (a, b) = (kube.node("a").await, kube.node("b").await);
+    kube.leads().await;
+    refuse(&server, &mut kube, &a, Answer::too_many_requests(1)).await;
+    kube.decide(decision(&b));
     let mut alive = decision(&b);
     alive.verdict = swimlet_verdict::Verdict::Alive;
-    edge.decide(alive);
+    kube.decide(alive);
     // Only the rejected decision has an outcome; the other was withdrawn.
-    let first = edge
+    let first = kube
         .next("an outcome", |input| match input {
             Input::Written { node, .. } => Some(node),
             _ => None,
         })
         .await;
     assert_eq!(first, a.node);
-    edge.write(&decision(&a)).await;
+    kube.write(&decision(&a)).await;
     let b = status_patch().name("b");
     let patches = our_requests(&server, "nodes", "status", Verb::Patch);
     assert!(!patches.iter().any(|request| b.matches(request)));
@@ -105,15 +105,15 @@ async fn withdraw_while_the_node_is_read(server: Server, mode: Mode) {
     let Setup {
         server,
         client,
-        mut edge,
+        mut kube,
         seen,
     } = Setup::of(server, mode, &[]).await;
     let mut alive = decision(&seen);
     alive.verdict = swimlet_verdict::Verdict::Alive;
-    let read = decide_and_hold(&server, &mut edge, &seen, request_to(Verb::Get, "nodes")).await;
-    edge.decide(alive);
+    let read = decide_and_hold(&server, &mut kube, &seen, request_to(Verb::Get, "nodes")).await;
+    kube.decide(alive);
     read.release();
-    assert_eq!(edge.outcome().await, WriteOutcome::Superseded);
+    assert_eq!(kube.outcome().await, WriteOutcome::Superseded);
     assert!(our_requests(&server, "nodes", "status", Verb::Patch).is_empty());
     assert!(events(&client).await.is_empty(), "an Event was recorded");
 }
@@ -127,14 +127,14 @@ pub(crate) async fn a_read_that_misses_the_deadline_prevents_the_patch(server: S
     };
     let Setup {
         server,
-        mut edge,
+        mut kube,
         seen,
         ..
     } = Setup::with_deadlines(server, Mode::Enforce, &[], deadlines).await;
-    let read = decide_and_hold(&server, &mut edge, &seen, request_to(Verb::Get, "nodes")).await;
+    let read = decide_and_hold(&server, &mut kube, &seen, request_to(Verb::Get, "nodes")).await;
     tokio::time::sleep(before_patch * 2).await;
     read.release();
-    assert_eq!(edge.outcome().await, WriteOutcome::Superseded);
+    assert_eq!(kube.outcome().await, WriteOutcome::Superseded);
     assert!(our_requests(&server, "nodes", "status", Verb::Patch).is_empty());
 }
 
@@ -142,17 +142,17 @@ pub(crate) async fn a_rejected_node_does_not_block_the_others(server: Server) {
     for name in ["a", "b"] {
         dead_node(&server, name, &[]).await;
     }
-    let mut edge = start(&server, Mode::Enforce);
-    let (a, b) = (edge.node("a").await, edge.node("b").await);
-    edge.leads().await;
+    let mut kube = start(&server, Mode::Enforce);
+    let (a, b) = (kube.node("a").await, kube.node("b").await);
+    kube.leads().await;
     let invalid = Answer::status(StatusCode::UNPROCESSABLE_ENTITY, "Invalid", "denied for a");
-    let patch = decide_and_hold(&server, &mut edge, &a, status_patch()).await;
-    let stats = edge.handle.stats().writer.clone();
+    let patch = decide_and_hold(&server, &mut kube, &a, status_patch()).await;
+    let stats = kube.handle.stats().writer.clone();
     let before = value(&stats.asked_anew);
     patch.answer(invalid);
-    assert_eq!(edge.outcome().await, WriteOutcome::Failed);
+    assert_eq!(kube.outcome().await, WriteOutcome::Failed);
     assert_eq!(value(&stats.asked_anew), before, "the writer backed off");
-    edge.write(&decision(&b)).await;
+    kube.write(&decision(&b)).await;
 }
 
 /// A new leader waits before its first write, so neither queued decisions nor attempts in flight
@@ -164,22 +164,22 @@ pub(crate) async fn decisions_are_dropped_when_leadership_is_lost_and_regained(s
     for name in &names {
         dead_node(&server, name, &[]).await;
     }
-    let mut edge = start(&server, Mode::Enforce);
-    let seen = every_node(&mut edge, names.len()).await;
-    edge.leads().await;
+    let mut kube = start(&server, Mode::Enforce);
+    let seen = every_node(&mut kube, names.len()).await;
+    kube.leads().await;
     let mut holds = [(); WRITES_AT_ONCE].map(|()| server.hold(request_to(Verb::Get, "nodes")));
     for node in seen.values() {
-        edge.decide(decision(node));
+        kube.decide(decision(node));
     }
     join_all(holds.iter_mut().map(reached)).await;
-    edge.handle.stand(false);
+    kube.handle.stand(false);
     // The queued decision is returned as soon as the writer notices the loss.
-    assert_eq!(edge.outcome().await, WriteOutcome::Failed);
-    edge.handle.stand(true);
-    edge.leads().await;
+    assert_eq!(kube.outcome().await, WriteOutcome::Failed);
+    kube.handle.stand(true);
+    kube.leads().await;
     drop(holds);
     for _ in 0..WRITES_AT_ONCE {
-        let outcome = edge.outcome().await;
+        let outcome = kube.outcome().await;
         assert!(
             matches!(outcome, WriteOutcome::Failed | WriteOutcome::Superseded),
             "{outcome:?}"
@@ -235,7 +235,7 @@ struct FreezeRequest {
 
 impl Freezable {
     #[expect(clippy::disallowed_methods, reason = "a thread of a test")]
-    fn start(kube: kube::Config, config: KubeClientConfig) -> Self {
+    fn start(kubeconfig: kube::Config, config: KubeClientConfig) -> Self {
         let (stop, freeze_request) = oneshot::channel();
         let (report, outcome) = oneshot::channel();
         std::thread::spawn(move || {
@@ -244,15 +244,15 @@ impl Freezable {
                 .build()
                 .unwrap();
             runtime.block_on(async {
-                let mut edge = Running::start(kube, config);
-                let seen = edge.node("a").await;
-                edge.leads().await;
-                edge.decide(decision(&seen));
+                let mut kube = Running::start(kubeconfig, config);
+                let seen = kube.node("a").await;
+                kube.leads().await;
+                kube.decide(decision(&seen));
                 let FreezeRequest { frozen, resumed } = freeze_request.await.unwrap();
                 frozen.send(()).unwrap();
                 // Blocks the runtime's only thread, and so every task of the client.
                 resumed.recv().unwrap();
-                report.send(edge.outcome().await).unwrap();
+                report.send(kube.outcome().await).unwrap();
             });
         });
         Self { stop, outcome }
@@ -291,34 +291,34 @@ pub(crate) async fn a_mass_failure_is_fully_marked_through_a_slow_server(server:
         queued: Deadlines::DEFAULT.queued,
         ..RELAXED
     };
-    let mut edge = start_with(&server, config("agg-0", Mode::Enforce), deadlines);
-    let seen = every_node(&mut edge, NODES).await;
-    edge.leads().await;
+    let mut kube = start_with(&server, config("agg-0", Mode::Enforce), deadlines);
+    let seen = every_node(&mut kube, NODES).await;
+    kube.leads().await;
     server.delay_all(status_patch(), Duration::from_millis(50));
     for node in seen.values() {
-        edge.decide(decision(node));
+        kube.decide(decision(node));
     }
     let mut written = 0;
     while written < NODES {
-        let (name, outcome) = outcome_of_one(&mut edge).await;
+        let (name, outcome) = outcome_of_one(&mut kube).await;
         match outcome {
             WriteOutcome::Written => written += 1,
             // Decide again, as the judge would after a second.
-            _ => edge.decide(decision(&seen[name.as_str()])),
+            _ => kube.decide(decision(&seen[name.as_str()])),
         }
     }
-    let stats = &edge.handle.stats().writer;
+    let stats = &kube.handle.stats().writer;
     assert!(value(&stats.aged) > 0, "no decision was queued too long");
     let patches = our_requests(&server, "nodes", "status", Verb::Patch);
     let done = patches.iter().filter(|patch| patch.code == 200).count();
     assert_eq!(done, NODES, "each Node once");
-    edge.stopped().await.unwrap();
+    kube.stopped().await.unwrap();
 }
 
-async fn every_node(edge: &mut Running, count: usize) -> BTreeMap<String, NodeSeen> {
+async fn every_node(kube: &mut Running, count: usize) -> BTreeMap<String, NodeSeen> {
     let mut seen = BTreeMap::new();
     while seen.len() < count {
-        let node = edge
+        let node = kube
             .next("a Node", |input| match input {
                 Input::Node(node) => Some(node),
                 _ => None,
@@ -329,8 +329,8 @@ async fn every_node(edge: &mut Running, count: usize) -> BTreeMap<String, NodeSe
     seen
 }
 
-async fn outcome_of_one(edge: &mut Running) -> (String, WriteOutcome) {
-    edge.next("an outcome", |input| match input {
+async fn outcome_of_one(kube: &mut Running) -> (String, WriteOutcome) {
+    kube.next("an outcome", |input| match input {
         Input::Written { node, outcome, .. } => Some((node.name.to_string(), outcome)),
         _ => None,
     })

@@ -12,7 +12,7 @@ use swimlet_rig::{ControlPlane, Options, User};
 use swimlet_standin::{Answer, HollowPod, KubeletSpec, Matcher, Standin, StatusCode, Verb};
 
 use swimlet_fixtures::control_plane::{clients, control_plane_with};
-use swimlet_fixtures::edge::{Running, condition, config, decision, until};
+use swimlet_fixtures::kube_client::{Running, condition, config, decision, until};
 
 /// The in-tree controller's grace period, shortened from 50 s. Kubelets renew every 10 s.
 const GRACE: Duration = Duration::from_secs(25);
@@ -98,17 +98,17 @@ async fn a_dead_node_is_marked_while_the_controllers_lease_cache_lags() {
     proxy.away().await.unwrap();
     proxy.back().await.unwrap();
 
-    let mut edge = Running::with_clients(clients(&cluster).await, config("agg-0", Mode::Enforce));
-    edge.leads().await;
-    edge.node("dies").await;
+    let mut kube = Running::with_clients(clients(&cluster).await, config("agg-0", Mode::Enforce));
+    kube.leads().await;
+    kube.node("dies").await;
     let live_read = leases.user_agent("kube-controller-manager").verb(Verb::Get);
     until("the controller reads a Lease live", async || {
         was_requested(&live_read)
     })
     .await;
     dies.stop().await.unwrap();
-    let seen = edge.last_seen("dies").await;
-    edge.write(&decision(&seen)).await;
+    let seen = kube.last_seen("dies").await;
+    kube.write(&decision(&seen)).await;
 
     let nodes = Api::<Node>::all(client.clone());
     let pods = Api::<Pod>::default_namespaced(client);

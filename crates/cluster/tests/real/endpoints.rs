@@ -9,7 +9,7 @@ use swimlet_cluster::Mode;
 use swimlet_cluster::connection::access;
 use swimlet_cluster::writes::endpoints;
 use swimlet_fixtures::control_plane::{clients, control_plane_with, make_pod};
-use swimlet_fixtures::edge::{Running, config, decision, until};
+use swimlet_fixtures::kube_client::{Running, config, decision, until};
 use swimlet_rig::{ControlPlane, Options, User};
 
 use crate::make_node;
@@ -65,12 +65,12 @@ async fn until_ready(admin: &Client, expected: &[&str]) -> EndpointSlice {
 
 /// Starts a leader, which marks "a".
 async fn fail(cluster: &ControlPlane) -> Running {
-    let mut edge = Running::with_clients(clients(cluster).await, config("agg-0", Mode::Enforce));
-    let seen = edge.last_seen("a").await;
-    edge.last_seen("b").await;
-    edge.leads().await;
-    edge.write(&decision(&seen)).await;
-    edge
+    let mut kube = Running::with_clients(clients(cluster).await, config("agg-0", Mode::Enforce));
+    let seen = kube.last_seen("a").await;
+    kube.last_seen("b").await;
+    kube.leads().await;
+    kube.write(&decision(&seen)).await;
+    kube
 }
 
 /// Does what the kubelet of "a" does when it returns.
@@ -98,19 +98,19 @@ async fn the_controller_restores_a_marked_endpoint_although_it_never_saw_the_pod
     // The controller manager pauses with its node, and resumes.
     let paused = cluster.controller_manager().unwrap();
     paused.freeze().unwrap();
-    let edge = fail(&cluster).await;
+    let kube = fail(&cluster).await;
     until_ready(&admin, &["b"]).await;
     recover(&admin).await;
-    edge.stopped().await.unwrap();
+    kube.stopped().await.unwrap();
     paused.thaw().unwrap();
     until_ready(&admin, &["a", "b"]).await;
 
     // It dies, and its successor starts after the node has returned.
     paused.kill().unwrap();
-    let edge = fail(&cluster).await;
+    let kube = fail(&cluster).await;
     until_ready(&admin, &["b"]).await;
     recover(&admin).await;
-    edge.stopped().await.unwrap();
+    kube.stopped().await.unwrap();
     cluster.restart_controller_manager().await.unwrap();
     let mut slice = until_ready(&admin, &["a", "b"]).await;
 

@@ -29,7 +29,7 @@ use swimlet_cluster::election::state::Timing;
 use swimlet_fixtures::control_plane::{
     aggregator, apply, base, clients, clients_of, control_plane, make_pod,
 };
-use swimlet_fixtures::edge::{PATIENCE, Running, condition, config, decision, until};
+use swimlet_fixtures::kube_client::{PATIENCE, Running, condition, config, decision, until};
 use swimlet_rig::{AuditEvent, ControlPlane, User};
 use swimlet_verdict::{Brake, Input, Notice, WriteOutcome};
 use tower::{BoxError, Service};
@@ -129,10 +129,10 @@ async fn assert_marked_as_in_tree(admin: &Client, name: &str, before: &Value) {
 async fn a_cluster_wide_event_is_recorded_on_the_leader_lease() {
     let cluster = control_plane().await;
     let admin = cluster.client(&User::Admin).await.unwrap();
-    let edge = Running::with_clients(clients(&cluster).await, config("agg-0", Mode::Observe));
-    edge.leads().await;
+    let kube = Running::with_clients(clients(&cluster).await, config("agg-0", Mode::Observe));
+    kube.leads().await;
     let brake = Brake::Minority;
-    edge.handle.notice(&Notice::BrakeOn { brake });
+    kube.handle.notice(&Notice::BrakeOn { brake });
     let events: Api<Event> = Api::namespaced(admin, "swimlet-system");
     until("the Event exists", async || {
         let events = events.list(&ListParams::default()).await.unwrap().items;
@@ -153,7 +153,7 @@ async fn a_cluster_wide_event_is_recorded_on_the_leader_lease() {
         description.contains("Circuit breaker minority tripped."),
         "{description}"
     );
-    edge.stopped().await.unwrap();
+    kube.stopped().await.unwrap();
 }
 
 /// Waits for an Event on the Node and one on the pod.
@@ -182,10 +182,10 @@ async fn marking_changes_only_the_ready_condition_of_the_node_and_its_pods() {
     make_pod(&admin, "a", "unready", Some("False")).await;
     make_pod(&admin, "a", "pending", None).await;
     make_pod(&admin, "b", "elsewhere", Some("True")).await;
-    let mut edge = Running::with_clients(clients(&cluster).await, config("agg-0", Mode::Enforce));
-    let seen = edge.node("a").await;
-    edge.leads().await;
-    let handle = edge.handle.clone();
+    let mut kube = Running::with_clients(clients(&cluster).await, config("agg-0", Mode::Enforce));
+    let seen = kube.node("a").await;
+    kube.leads().await;
+    let handle = kube.handle.clone();
     until("the shipped permissions suffice", async || {
         handle.readiness().is_ready()
     })
@@ -197,7 +197,7 @@ async fn marking_changes_only_the_ready_condition_of_the_node_and_its_pods() {
         pods_before.push(pod(&admin, name).await);
     }
 
-    edge.write(&decision(&seen)).await;
+    kube.write(&decision(&seen)).await;
 
     let after = node(&admin, "a").await;
     let ready = condition(&after, "Ready");
@@ -219,7 +219,7 @@ async fn marking_changes_only_the_ready_condition_of_the_node_and_its_pods() {
         node(&admin, "b").await["status"]["conditions"][1]["status"],
         "True"
     );
-    edge.stopped().await.unwrap();
+    kube.stopped().await.unwrap();
 
     let writes: Vec<_> = our_requests(&cluster)
         .into_iter()
@@ -290,11 +290,11 @@ async fn a_heartbeat_between_read_and_patch_makes_it_a_conflict() {
     };
     let patched = Arc::clone(&hook.done);
     clients.main = Client::new(hook, "default");
-    let mut edge = Running::with_clients(clients, config("agg-0", Mode::Enforce));
-    let seen = edge.node("a").await;
-    edge.leads().await;
+    let mut kube = Running::with_clients(clients, config("agg-0", Mode::Enforce));
+    let seen = kube.node("a").await;
+    kube.leads().await;
 
-    edge.assert_outcome(&decision(&seen), WriteOutcome::Conflict)
+    kube.assert_outcome(&decision(&seen), WriteOutcome::Conflict)
         .await;
     assert!(patched.load(Ordering::SeqCst), "no patch was sent");
     let after = node(&admin, "a").await;
@@ -305,13 +305,13 @@ async fn a_heartbeat_between_read_and_patch_makes_it_a_conflict() {
     );
 
     // The old decision is now stale, but one based on the new condition is written.
-    edge.assert_outcome(&decision(&seen), WriteOutcome::Superseded)
+    kube.assert_outcome(&decision(&seen), WriteOutcome::Superseded)
         .await;
-    while edge.last_seen("a").await.ready == seen.ready {
-        edge.node("a").await;
+    while kube.last_seen("a").await.ready == seen.ready {
+        kube.node("a").await;
     }
-    let fresh = edge.last_seen("a").await;
-    edge.write(&decision(&fresh)).await;
+    let fresh = kube.last_seen("a").await;
+    kube.write(&decision(&fresh)).await;
 }
 
 /// A pause reaches all three. Another candidate takes over after a clean stop, and after a crash.
@@ -319,17 +319,17 @@ async fn a_heartbeat_between_read_and_patch_makes_it_a_conflict() {
 async fn one_of_three_candidates_leads_through_a_pause_and_two_failovers() {
     let cluster = control_plane().await;
     let admin = cluster.client(&User::Admin).await.unwrap();
-    let mut edges = Vec::new();
+    let mut replicas = Vec::new();
     for index in 0..3 {
         let mut config = config(&format!("agg-{index}"), Mode::Observe);
         config.election.timing = Timing::DEFAULT;
-        edges.push(Running::with_clients(clients(&cluster).await, config));
+        replicas.push(Running::with_clients(clients(&cluster).await, config));
     }
-    let leading = |edges: &[Running]| -> Vec<usize> {
-        let leads = |index: &usize| edges[*index].handle.leadership().leads();
-        (0..edges.len()).filter(leads).collect()
+    let leading = |replicas: &[Running]| -> Vec<usize> {
+        let leads = |index: &usize| replicas[*index].handle.leadership().leads();
+        (0..replicas.len()).filter(leads).collect()
     };
-    until("one leads", async || leading(&edges).len() == 1).await;
+    until("one leads", async || leading(&replicas).len() == 1).await;
 
     let leases: Api<k8s_openapi::api::coordination::v1::Lease> =
         Api::namespaced(admin.clone(), "swimlet-system");
@@ -339,22 +339,22 @@ async fn one_of_three_candidates_leads_through_a_pause_and_two_failovers() {
         .patch("swimlet-aggregator", &params, &Patch::Merge(pause))
         .await
         .unwrap();
-    for edge in &mut edges {
-        edge.next("the pause", |input| {
+    for kube in &mut replicas {
+        kube.next("the pause", |input| {
             (input == Input::Paused(true)).then_some(())
         })
         .await;
     }
     let lease = leases.get("swimlet-aggregator").await.unwrap();
     assert_eq!(
-        leading(&edges).len(),
+        leading(&replicas).len(),
         1,
         "a pause must not end leadership: {lease:?}"
     );
 
-    let first = leading(&edges)[0];
-    edges.remove(first).stopped().await.unwrap();
-    until("another leads", async || leading(&edges).len() == 1).await;
+    let first = leading(&replicas)[0];
+    replicas.remove(first).stopped().await.unwrap();
+    until("another leads", async || leading(&replicas).len() == 1).await;
     let lease = leases.get("swimlet-aggregator").await.unwrap();
     let annotations = lease.metadata.annotations.unwrap();
     assert_eq!(
@@ -363,9 +363,9 @@ async fn one_of_three_candidates_leads_through_a_pause_and_two_failovers() {
     );
 
     // Dropped without releasing the Lease, as after SIGKILL.
-    let second = leading(&edges)[0];
-    drop(edges.remove(second));
-    until("the last one leads", async || leading(&edges) == [0]).await;
+    let second = leading(&replicas)[0];
+    drop(replicas.remove(second));
+    until("the last one leads", async || leading(&replicas) == [0]).await;
     let transitions = leases
         .get("swimlet-aggregator")
         .await
@@ -388,8 +388,8 @@ async fn readiness_lists_missing_permissions() {
     let nobody = User::service_account("swimlet-system", "nobody");
     let mut all = config("agg-0", Mode::Enforce);
     all.ca = Some("swimlet-ca".to_owned());
-    let edge = Running::with_clients(clients_of(&cluster, &nobody).await, all);
-    let handle = edge.handle.clone();
+    let kube = Running::with_clients(clients_of(&cluster, &nobody).await, all);
+    let handle = kube.handle.clone();
     until("every missing permission is listed", async || {
         handle.readiness().to_string()
             == "missing RBAC permissions: get nodes; list nodes; watch nodes; get \
@@ -404,7 +404,7 @@ async fn readiness_lists_missing_permissions() {
                 swimlet-system; update configmaps \"swimlet-ca\" in namespace swimlet-system"
     })
     .await;
-    edge.stopped().await.unwrap();
+    kube.stopped().await.unwrap();
 
     let admin = cluster.client(&User::Admin).await.unwrap();
     make_node(&admin, "a").await;
@@ -417,15 +417,15 @@ async fn readiness_lists_missing_permissions() {
         .await
         .unwrap();
 
-    let mut edge = Running::with_clients(clients(&cluster).await, config("agg-0", Mode::Enforce));
-    let seen = edge.node("a").await;
-    edge.leads().await;
-    let handle = edge.handle.clone();
+    let mut kube = Running::with_clients(clients(&cluster).await, config("agg-0", Mode::Enforce));
+    let seen = kube.node("a").await;
+    kube.leads().await;
+    let handle = kube.handle.clone();
     until("the missing permission is listed", async || {
         handle.readiness().to_string() == "missing RBAC permissions: patch nodes/status"
     })
     .await;
-    edge.assert_outcome(&decision(&seen), WriteOutcome::Failed)
+    kube.assert_outcome(&decision(&seen), WriteOutcome::Failed)
         .await;
     assert_eq!(
         condition(&node(&admin, "a").await, "Ready")["status"],
@@ -437,20 +437,20 @@ async fn readiness_lists_missing_permissions() {
         handle.readiness().is_ready()
     })
     .await;
-    edge.write(&decision(&seen)).await;
+    kube.write(&decision(&seen)).await;
 }
 
 #[tokio::test]
 async fn an_unreachable_server_makes_the_client_unready_but_is_not_fatal() {
     let nobody = Config::new("http://127.0.0.1:1".parse().unwrap());
-    let edge = Running::start(nobody, config("agg-0", Mode::Observe));
-    let stats = edge.handle.stats().watch.clone();
+    let kube = Running::start(nobody, config("agg-0", Mode::Observe));
+    let stats = kube.handle.stats().watch.clone();
     until("a request has failed", async || {
         stats.failures.load(Ordering::Relaxed) > 0
     })
     .await;
-    assert!(!edge.handle.readiness().is_ready());
-    let stopped = tokio::time::timeout(PATIENCE, edge.stopped())
+    assert!(!kube.handle.readiness().is_ready());
+    let stopped = tokio::time::timeout(PATIENCE, kube.stopped())
         .await
         .unwrap();
     stopped.unwrap();

@@ -6,7 +6,7 @@ use swimlet_rig::User;
 
 use crate::make_node;
 use swimlet_fixtures::control_plane::{apply, base, clients, control_plane, make_pod, metric};
-use swimlet_fixtures::edge::{Running, config, decision, until};
+use swimlet_fixtures::kube_client::{Running, config, decision, until};
 
 /// Returns the seats that a priority level never lends.
 async fn guaranteed_seats(admin: &Client, level: &str) -> f64 {
@@ -27,11 +27,11 @@ async fn the_election_and_the_patches_use_different_priority_levels() {
     let admin = cluster.client(&User::Admin).await.unwrap();
     make_node(&admin, "a").await;
     make_pod(&admin, "a", "web", Some("True")).await;
-    let mut edge = Running::with_clients(clients(&cluster).await, config("agg-0", Mode::Enforce));
-    let seen = edge.node("a").await;
-    edge.leads().await;
+    let mut kube = Running::with_clients(clients(&cluster).await, config("agg-0", Mode::Enforce));
+    let seen = kube.node("a").await;
+    kube.leads().await;
     let before = dispatched(&admin, "swimlet", "swimlet").await;
-    edge.write(&decision(&seen)).await;
+    kube.write(&decision(&seen)).await;
     // The read of the Node and its patch.
     assert!(dispatched(&admin, "swimlet", "swimlet").await >= before + 2.0);
 

@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::DeleteParams;
 use rustix::process::{Pid, Signal, kill_process};
-use swimlet_fixtures::edge::until;
+use swimlet_fixtures::kube_client::until;
 
 use super::*;
 
