@@ -241,7 +241,7 @@ async fn fall(cluster: &ControlPlane, names: &[String]) -> Fell {
         clients(cluster).await,
         config,
         swimlet_cluster::Deadlines::DEFAULT,
-        swimlet_cluster::pods::PodSelectors::shipped(),
+        swimlet_cluster::writes::pods::PodSelectors::shipped(),
     );
     let seen = all_nodes(&mut kube).await;
     kube.leads().await;

@@ -13,8 +13,8 @@ use k8s_openapi::api::authorization::v1::{
     ResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec,
 };
 use kube::api::{Api, PostParams};
-use swimlet_cluster::fault::timed;
-use swimlet_cluster::tokens::{self, TokenError};
+use swimlet_cluster::certificates::tokens::{self, TokenError};
+use swimlet_cluster::connection::fault::timed;
 use swimlet_protocol::{Moment, RateLimiter, lock};
 use swimlet_telemetry::Clock;
 use tokio::sync::Semaphore;

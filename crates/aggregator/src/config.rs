@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use axum::http::Uri;
-use swimlet_cluster::pods::PodSelectors;
+use swimlet_cluster::writes::pods::PodSelectors;
 use swimlet_cluster::{HeartbeatRequests, Mode};
 use swimlet_protocol::NodeName;
 use swimlet_verdict::Profile;

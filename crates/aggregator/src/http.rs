@@ -23,8 +23,9 @@ use axum::{Extension, Json, Router};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use swimlet_cluster::pools::PoolSummary;
-use swimlet_cluster::{KubeClientHandle, Mode, RegimeReport, access};
+use swimlet_cluster::connection::access;
+use swimlet_cluster::objects::pools::PoolSummary;
+use swimlet_cluster::{KubeClientHandle, Mode, RegimeReport};
 use swimlet_protocol::{Identity, NodeName, lock};
 use swimlet_telemetry::catalogue;
 use swimlet_transport::Transport;
@@ -351,8 +352,11 @@ async fn endpoints(
     State(sources): State<Sources>,
     Extension(reviewer): Extension<kube::Client>,
 ) -> Response {
-    let missing =
-        access::missing(&reviewer, swimlet_cluster::endpoints::needed_permissions()).await;
+    let missing = access::missing(
+        &reviewer,
+        swimlet_cluster::writes::endpoints::needed_permissions(),
+    )
+    .await;
     let mut view = v1::endpoints::Endpoints::default();
     view.has_control_plane_node = sources.kube.has_control_plane_node();
     view.missing_rights = missing

@@ -19,7 +19,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use kube::{Api, Client};
 use swimlet_api::v1::history::CONFIG_MAP;
 use swimlet_cluster::KubeClientHandle;
-use swimlet_cluster::fault::timed;
+use swimlet_cluster::connection::fault::timed;
 use swimlet_protocol::{Moment, lock};
 use swimlet_telemetry::Clock;
 use swimlet_verdict::constants::LEASE_DURATION_DEFAULT;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use swimlet_api::v1::delays;
 use swimlet_api::v1::reverts::Reverts;
 use swimlet_cluster::KubeClientHandle;
-use swimlet_cluster::writer::schedule::Submission;
+use swimlet_cluster::writes::writer::schedule::Submission;
 use swimlet_protocol::{Moment, NodeName};
 use swimlet_roles::Aggregator;
 use swimlet_roles::aggregator::{Config, Input, Output};

@@ -38,11 +38,12 @@ use std::time::Duration;
 use anyhow::Context;
 use serde_json::Value;
 use swimlet_cluster::election::Timing;
-use swimlet_cluster::pod_network::PodNetwork;
-use swimlet_cluster::pods::PodSelectors;
+use swimlet_cluster::writes::pod_network::PodNetwork;
+use swimlet_cluster::writes::pods::PodSelectors;
+use swimlet_cluster::writes::seeds;
 use swimlet_cluster::{
     Clients, ElectionConfig, HeartbeatRequests, KubeClient, KubeClientConfig, KubeClientHandle,
-    Presence, PresenceCallback, Source, TrustStore, seeds,
+    Presence, PresenceCallback, Source, TrustStore,
 };
 use swimlet_protocol::{NodeName, Role};
 use swimlet_roles::aggregator::Config as RoleConfig;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swimlet_cluster::RegimeReport;
-use swimlet_cluster::regime::{ECHO_OVERDUE_AFTER, REPORT_OVERDUE_AFTER};
+use swimlet_cluster::watches::regime::{ECHO_OVERDUE_AFTER, REPORT_OVERDUE_AFTER};
 use swimlet_protocol::{Moment, NodeName};
 use swimlet_roles::Aggregator;
 use swimlet_telemetry::catalogue;

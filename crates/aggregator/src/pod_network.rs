@@ -13,7 +13,7 @@ use anyhow::{Context, anyhow};
 use futures::FutureExt;
 use jiff::Timestamp;
 use swimlet_cluster::KubeClientHandle;
-use swimlet_cluster::pod_network::{PodNetwork, Problem};
+use swimlet_cluster::writes::pod_network::{PodNetwork, Problem};
 use swimlet_member::handle::Handle;
 use swimlet_netprobe::leader::{Change, Leader, Spec};
 use swimlet_podnet::analyzer::{Input, Pod};

@@ -433,6 +433,6 @@ mod tests {
         let mut metrics = catalogue::ALL.iter();
         let requests = metrics.find(|metric| metric.name == catalogue::API_REQUESTS);
         let codes = requests.unwrap().labels[0].values;
-        assert_eq!(codes, swimlet_cluster::client::CODES);
+        assert_eq!(codes, swimlet_cluster::connection::client::CODES);
     }
 }

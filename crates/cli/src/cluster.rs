@@ -11,8 +11,9 @@ use kube::client::Body;
 use kube::config::{AuthInfo, KubeconfigError};
 use kube::{Client, Config};
 use serde::de::DeserializeOwned;
-use swimlet_cluster::access::{self, Access};
-use swimlet_cluster::{Fault, kubeconfig};
+use swimlet_cluster::Fault;
+use swimlet_cluster::connection::access::{self, Access};
+use swimlet_cluster::connection::kubeconfig;
 use tokio::time::timeout;
 
 use super::oidc::Session;

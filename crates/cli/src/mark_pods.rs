@@ -12,8 +12,8 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 use futures::{StreamExt, stream};
 use serde::Serialize;
 use swimlet_cluster::Fault;
-use swimlet_cluster::pods::manual::{UnknownNode, unknown_nodes};
-use swimlet_cluster::pods::{NODES_AT_ONCE, SPARED_FOR};
+use swimlet_cluster::writes::pods::manual::{UnknownNode, unknown_nodes};
+use swimlet_cluster::writes::pods::{NODES_AT_ONCE, SPARED_FOR};
 use swimlet_verdict::Verdict;
 
 use super::aggregators::Discovery;

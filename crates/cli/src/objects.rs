@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use serde::Deserialize;
 
-pub(crate) use swimlet_cluster::node_facts::ZONE_LABEL;
+pub(crate) use swimlet_cluster::objects::node_facts::ZONE_LABEL;
 
 pub(crate) const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 /// The shortest toleration that is safe: the taint can outlast a 30 s outage by 25 s.

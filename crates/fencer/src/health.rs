@@ -15,7 +15,7 @@ use kube::runtime::reflector::ObjectRef;
 use kube::{Api, ResourceExt};
 use serde_json::json;
 use swimlet_cluster::Fault;
-use swimlet_cluster::fault::timed;
+use swimlet_cluster::connection::fault::timed;
 use swimlet_fence::{Phase, Ready, Reason, Verdict};
 use swimlet_policy::{
     DeviceProblem, FencingStatus, Method, MethodType, NodeFence, NodeLivenessPolicy,

@@ -22,7 +22,7 @@ use kube::{Api, ResourceExt};
 use serde::de::DeserializeOwned;
 use swimlet_api::v1;
 use swimlet_cluster::Fault;
-use swimlet_cluster::fault::timed;
+use swimlet_cluster::connection::fault::timed;
 use swimlet_fence::{Host, Leader, Verdict};
 use swimlet_policy::NodeLivenessPolicy;
 use swimlet_verdict::{Brake, Rule};

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use kube::ResourceExt;
 use swimlet_cluster::Hold;
-use swimlet_cluster::node_facts::{DRAIN_CONDITIONS, reports_shutdown};
+use swimlet_cluster::objects::node_facts::{DRAIN_CONDITIONS, reports_shutdown};
 use swimlet_fence::Ready;
 use swimlet_verdict::{Lifecycle, Verdict};
 

@@ -11,7 +11,7 @@ use kube::api::ListParams;
 use kube::runtime::reflector::ObjectRef;
 use kube::{Api, ResourceExt};
 use swimlet_cluster::Fault;
-use swimlet_cluster::fault::timed;
+use swimlet_cluster::connection::fault::timed;
 use swimlet_fence::{self as rules, Circumstances, Facts, Other, Phase, Policy, Ready, Reason};
 use swimlet_policy::{
     CONTROL_PLANE_LABELS, Mode, NodeFence, NodeLivenessPolicy, PowerOn, Resolved, is_control_plane,

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
-use swimlet_cluster::{Fault, node_facts};
+use swimlet_cluster::Fault;
+use swimlet_cluster::objects::node_facts;
 use swimlet_fence::{Circumstances, Ready, Verdict};
 use swimlet_verdict::Lifecycle;
 use tokio::time::Instant;

@@ -14,7 +14,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use kube::api::{Api, ListParams, VersionMatch};
 use swimlet_cleaner::{Outage, SILENCE_MAX};
-use swimlet_cluster::fault::timed;
+use swimlet_cluster::connection::fault::timed;
 use swimlet_cluster::{Fault, KubeClientHandle, Mode};
 use swimlet_protocol::{Moment, NodeName};
 use swimlet_telemetry::Clock;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use kube::Client;
-use swimlet_cluster::tokens;
+use swimlet_cluster::certificates::tokens;
 use swimlet_protocol::{ClusterId, Identity, Role};
 use swimlet_telemetry::Clock;
 use swimlet_transport::Enrolment;

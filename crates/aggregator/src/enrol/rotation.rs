@@ -172,7 +172,7 @@ impl FromStr for Rotation {
             anyhow::anyhow!(
                 "invalid annotation {}={text:?}; restore its previous value, or remove it to keep \
                  the current certificates",
-                swimlet_cluster::trust::ROTATION_ANNOTATION
+                swimlet_cluster::certificates::trust::ROTATION_ANNOTATION
             )
         })
     }

@@ -11,9 +11,10 @@ use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret, ServiceAccount};
 use kube::Client;
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use serde_json::json;
+use swimlet_cluster::certificates::trust;
 use swimlet_cluster::election::Timing;
 use swimlet_cluster::{
-    Clients, ElectionConfig, HeartbeatRequests, KeptCa, KubeClientConfig, Mode, TrustStore, trust,
+    Clients, ElectionConfig, HeartbeatRequests, KeptCa, KubeClientConfig, Mode, TrustStore,
 };
 use swimlet_fixtures::wait::Poll;
 use swimlet_mesh::Event as MeshEvent;

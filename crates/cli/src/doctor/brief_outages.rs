@@ -6,7 +6,7 @@ use futures::future::OptionFuture;
 use indicatif::ProgressBar;
 use swimlet_api::v1;
 use swimlet_cluster::Fault;
-use swimlet_cluster::pods::{PodSelectors, WAIT_FOR_NODE_ANNOTATION, waits_for_node};
+use swimlet_cluster::writes::pods::{PodSelectors, WAIT_FOR_NODE_ANNOTATION, waits_for_node};
 use swimlet_policy::{NodeLivenessPolicy, resolve};
 
 use super::kueue::Kueue;

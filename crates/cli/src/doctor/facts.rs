@@ -9,8 +9,8 @@ use k8s_openapi::api::core::v1::{Event, Taint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{Api, ListParams};
 use serde::Deserialize;
-use swimlet_cluster::access::Access;
-use swimlet_cluster::node_facts::DRAIN_CONDITIONS;
+use swimlet_cluster::connection::access::Access;
+use swimlet_cluster::objects::node_facts::DRAIN_CONDITIONS;
 use swimlet_cluster::{Fault, Hold, readable_time};
 use tokio::time::sleep;
 

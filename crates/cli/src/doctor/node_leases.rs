@@ -10,7 +10,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{Api, ListParams};
 use serde::Deserialize;
 use serde_json::Value;
-use swimlet_cluster::regime::Controller;
+use swimlet_cluster::watches::regime::Controller;
 use swimlet_cluster::{Fault, readable_time};
 use swimlet_verdict::constants::LEASE_DURATION_DEFAULT;
 

@@ -4,7 +4,7 @@ use anyhow::{Context, Result, bail, ensure};
 use axum::http::Uri;
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use kube::api::{Api, ListParams};
-use swimlet_cluster::access::Access;
+use swimlet_cluster::connection::access::Access;
 use swimlet_cluster::heartbeats::AGENTS;
 
 use super::Options;

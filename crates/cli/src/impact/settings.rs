@@ -7,8 +7,8 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, ListParams};
 use swimlet_api::v1::{self, connections::Connections};
-use swimlet_cluster::pods::{PodSelectors, WAITING_POD_DELAY};
-use swimlet_cluster::regime::Controller;
+use swimlet_cluster::watches::regime::Controller;
+use swimlet_cluster::writes::pods::{PodSelectors, WAITING_POD_DELAY};
 use swimlet_policy::{Defaults, Mode, NodeLivenessPolicy, Profile, resolve};
 use swimlet_verdict::constants::IN_TREE_GRACE;
 

@@ -11,7 +11,7 @@ use k8s_openapi::api::coordination::v1::LeaseSpec;
 use k8s_openapi::api::core::v1::{NamespaceSpec, PersistentVolumeSpec, ServiceSpec};
 use k8s_openapi::api::storage::v1::CSIDriverSpec;
 use serde::de::DeserializeOwned;
-use swimlet_cluster::pods::PodSelectors;
+use swimlet_cluster::writes::pods::PodSelectors;
 use swimlet_fence::names::{TAINT_EFFECT, TAINT_KEY, TAINT_VALUE};
 
 use super::job::Job;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use swimlet_api::v1::connections::CLOSED_WITHIN;
 use swimlet_cluster::Hold;
-use swimlet_cluster::pods::WAITING_POD_DELAY;
+use swimlet_cluster::writes::pods::WAITING_POD_DELAY;
 use swimlet_fence::names::LEASE as FENCER;
 use swimlet_policy::{Method, MethodType, Mode, Profile, is_control_plane, resolve};
 use swimlet_verdict::constants::{

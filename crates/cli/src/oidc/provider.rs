@@ -10,7 +10,8 @@ use kube::client::Body;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde_json::Value;
-use swimlet_cluster::{Fault, client_of, kubeconfig};
+use swimlet_cluster::connection::kubeconfig;
+use swimlet_cluster::{Fault, client_of};
 
 use super::{REFRESH_TOKEN, Settings};
 

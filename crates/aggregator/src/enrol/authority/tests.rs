@@ -5,7 +5,9 @@ use kube::Client;
 use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use swimlet_cluster::trust::{CERTIFICATES, NEXT_KEY, ROTATE_ANNOTATION, ROTATION_ANNOTATION};
+use swimlet_cluster::certificates::trust::{
+    CERTIFICATES, NEXT_KEY, ROTATE_ANNOTATION, ROTATION_ANNOTATION,
+};
 use swimlet_standin::{Options, Standin};
 use temp_dir::TempDir;
 use tokio::task::JoinSet;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use kube::ResourceExt;
 use serde_json::json;
-use swimlet_cluster::node_facts::DRAIN_CONDITIONS;
+use swimlet_cluster::objects::node_facts::DRAIN_CONDITIONS;
 use swimlet_fence::Reason;
 use swimlet_fence::names::{TAINT_EFFECT, TAINT_KEY, TAINT_VALUE};
 use swimlet_policy::{MethodType, NodeLivenessPolicy};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swimlet_api::v1;
-use swimlet_cluster::regime::{
+use swimlet_cluster::watches::regime::{
     ECHO_OVERDUE_AFTER, FLAGS_ARE_CURRENT, REPORT_OVERDUE_AFTER, Source, tolerates,
 };
 use swimlet_verdict::Verdict;

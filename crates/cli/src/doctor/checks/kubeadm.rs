@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use swimlet_cluster::regime::tolerates;
+use swimlet_cluster::watches::regime::tolerates;
 
 use super::super::Check;
 use super::super::facts::Facts;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swimlet_api::v1;
-use swimlet_cluster::regime::tolerates;
+use swimlet_cluster::watches::regime::tolerates;
 use swimlet_verdict::Verdict;
 
 use super::super::Check;

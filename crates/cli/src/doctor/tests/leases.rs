@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::json;
-use swimlet_cluster::regime::{Controller, FLAGS_ARE_CURRENT, Source};
+use swimlet_cluster::watches::regime::{Controller, FLAGS_ARE_CURRENT, Source};
 
 use super::super::node_leases::{Kubeadm, LeaseFacts, NodeLease};
 use super::*;
