@@ -56,7 +56,7 @@ pub(crate) fn start(
         }
     });
     let mesh = aggregator.transport.local_addresses().iter();
-    let listen = mesh.map(|it| SocketAddr::new(it.ip(), port)).collect();
+    let listen = mesh.map(|own| SocketAddr::new(own.ip(), port)).collect();
     let config = Config {
         enrolments: Some(trust.enrolments.clone()),
         revocations: aggregator.transport.revocations().clone(),

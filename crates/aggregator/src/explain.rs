@@ -139,7 +139,7 @@ fn is_unconfirmed(explanation: &Explanation) -> bool {
     match standing.verdict {
         Verdict::Alive => standing.suspected,
         Verdict::Unverifiable | Verdict::AgentMissing => {
-            found.is_some_and(|it| it.verdict.reason().is_some() && !it.ripe)
+            found.is_some_and(|found| found.verdict.reason().is_some() && !found.ripe)
         }
         _ => false,
     }
@@ -167,7 +167,7 @@ fn changed_by(
                 .seen
                 .ready
                 .as_ref()
-                .is_some_and(|it| it.status != ReadyStatus::Unknown) =>
+                .is_some_and(|ready| ready.status != ReadyStatus::Unknown) =>
         {
             Some("Its agent responds to a peer again.")
         }
@@ -213,7 +213,7 @@ fn awaits_no_witness_rule(explanation: &Explanation, request: RequestStatus) -> 
     let ready = explanation.seen.ready.as_ref();
     explanation.standing.verdict == Verdict::Unverifiable
         && !is_unconfirmed(explanation)
-        && ready.is_some_and(|it| it.status == ReadyStatus::True)
+        && ready.is_some_and(|ready| ready.status == ReadyStatus::True)
         && matches!(request, RequestStatus::Unanswered { .. })
 }
 
@@ -509,7 +509,7 @@ mod tests {
             ((standing.verdict, standing.rule), standing.suspected) = (last, true);
             let found = explanation.found.as_mut().unwrap();
             (found.ripe, found.evidence.agent, found.evidence.port) = (false, Agent::Silent, port);
-            let changes = changed_by(&explanation, RequestStatus::NotRequested, |it| it);
+            let changes = changed_by(&explanation, RequestStatus::NotRequested, |text| text);
             format!("{} {}", because(&explanation), changes.join(" "))
         };
         let too_few = (Verdict::Unverifiable, Rule::TooFewVerifiers);
@@ -561,7 +561,7 @@ mod tests {
     #[test]
     fn a_mark_despite_a_shared_cause_is_promised_only_with_its_condition() {
         let advice = condition_to_resume(Rule::SharedCause).unwrap();
-        let text = fill_silence(advice, RequestStatus::NotRequested, |it| it);
+        let text = fill_silence(advice, RequestStatus::NotRequested, |text| text);
         assert!(text.contains("that other kubelets answer"), "{text}");
     }
 
@@ -578,7 +578,7 @@ mod tests {
             let mut explanation = explained("Any", Verdict::Unverifiable);
             explanation.standing.verdict = Verdict::Unverifiable;
             explanation.seen.ready.as_mut().unwrap().status = status;
-            changed_by(&explanation, request, |it| it).join(" ")
+            changed_by(&explanation, request, |text| text).join(" ")
         };
         let unanswered = RequestStatus::Unanswered {
             at: Moment::default(),
@@ -604,7 +604,7 @@ mod tests {
             fill_silence(
                 condition_to_resume(Rule::BrakeMinority).unwrap(),
                 request,
-                |it| it,
+                |text| text,
             )
         };
         let supported = text(RequestStatus::NotRequested);

@@ -25,6 +25,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use swimlet_cluster::connection::access;
 use swimlet_cluster::objects::pools::PoolSummary;
+use swimlet_cluster::writes::endpoints::needed_permissions;
 use swimlet_cluster::{KubeClientHandle, Mode, RegimeReport};
 use swimlet_protocol::{Identity, NodeName, lock};
 use swimlet_telemetry::catalogue;
@@ -177,7 +178,7 @@ async fn status(State(sources): State<Sources>) -> Response {
     let pools = sources.kube.pools();
     let enforced = pools
         .iter()
-        .find(|it| it.mode == Mode::Enforce && it.selected > 0);
+        .find(|pool| pool.mode == Mode::Enforce && pool.selected > 0);
     let mode = enforced.map_or(sources.kube.default_mode(), |pool| pool.mode);
     Json(v1::Status {
         version: head.version,
@@ -268,6 +269,7 @@ fn mesh(
         .iter()
         .filter(is_present)
         .filter(|member| member.role == "agent" && !summary.names.contains(&member.name));
+    let ports = summary.kubelets.iter().flat_map(|(_, ports)| ports);
     v1::Mesh {
         agents: count("agent"),
         aggregators: count("aggregator"),
@@ -276,7 +278,7 @@ fn mesh(
             .map(|member| member.name.clone())
             .collect(),
         paths: paths.len() as u64,
-        ports: summary.kubelets.iter().map(|it| it.1.len() as u64).sum(),
+        ports: ports.count() as u64,
         kubelets: Some(view::kubelets(summary, paths)),
         receive_buffer_bytes: Some(transport.receive_buffer() as u64),
     }
@@ -343,7 +345,7 @@ async fn network(State(sources): State<Sources>) -> Response {
 
 async fn connections(State(sources): State<Sources>) -> Response {
     let now = sources.member.clock().now();
-    let view = sources.ledger.map(|it| it.lock().view(now));
+    let view = sources.ledger.map(|ledger| ledger.lock().view(now));
     Json(view.unwrap_or_default()).into_response()
 }
 
@@ -352,11 +354,7 @@ async fn endpoints(
     State(sources): State<Sources>,
     Extension(reviewer): Extension<kube::Client>,
 ) -> Response {
-    let missing = access::missing(
-        &reviewer,
-        swimlet_cluster::writes::endpoints::needed_permissions(),
-    )
-    .await;
+    let missing = access::missing(&reviewer, needed_permissions()).await;
     let mut view = v1::endpoints::Endpoints::default();
     view.has_control_plane_node = sources.kube.has_control_plane_node();
     view.missing_rights = missing

@@ -344,7 +344,7 @@ impl JudgeTask {
             }
             JudgeQuery::Zones(reply) => {
                 let nodes = self.aggregator.nodes();
-                let zones = nodes.map(|it| (it.node.name.clone(), it.zone.clone()));
+                let zones = nodes.map(|seen| (seen.node.name.clone(), seen.zone.clone()));
                 let _ = reply.send(zones.collect());
             }
         }
@@ -456,7 +456,7 @@ impl JudgeTask {
         if verdict.reason().is_some() {
             // A failure is detected once, although its pods and its Node need a decision each.
             let standing = self.aggregator.judge().standing(&node.name);
-            if standing.is_none_or(|it| it.node_mark_in.is_none()) {
+            if standing.is_none_or(|standing| standing.node_mark_in.is_none()) {
                 metrics::histogram!(catalogue::DETECTION, "verdict" => verdict.as_str())
                     .record(evidence.stood.as_secs_f64());
             }

@@ -250,7 +250,7 @@ fn monitor_networks(
         let hosts = config.member.bind.iter();
         let monitor = pod_network::Monitor {
             trust,
-            bind: hosts.map(|it| (it.ip(), ports.quic()).into()).collect(),
+            bind: hosts.map(|host| (host.ip(), ports.quic()).into()).collect(),
             revocations: aggregator.transport.revocations().clone(),
             member: aggregator.member.clone(),
             kube: aggregator.edge.clone(),

@@ -230,7 +230,7 @@ fn to_v1(episode: &Episode, now: Moment) -> v1::Episode {
         rule: episode.rule.to_string(),
         outcome: episode
             .outcome
-            .map(|it| explain::describe_outcome(it).to_owned()),
+            .map(|outcome| explain::describe_outcome(outcome).to_owned()),
         first_ms_ago: ms(now.since(episode.first)),
         last_ms_ago: ms(now.since(episode.last)),
         nodes: episode.nodes.len(),

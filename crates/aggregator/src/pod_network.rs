@@ -119,7 +119,7 @@ impl Monitor {
             return false;
         };
         let agents = self.member.alive(Role::Agent).await;
-        let alive: BTreeSet<&NodeName> = agents.iter().map(|it| &it.name).collect();
+        let alive: BTreeSet<&NodeName> = agents.iter().map(|agent| &agent.name).collect();
         let mut former = std::mem::take(&mut term.pods);
         for (node, entry) in roster {
             let inherited = entry.reason.filter(|_| !term.has_inherited);
@@ -155,7 +155,7 @@ impl Monitor {
         let has_finding = |node: &NodeName| {
             findings
                 .iter()
-                .any(|it| it.scope == Scope::Node(node.clone()))
+                .any(|finding| finding.scope == Scope::Node(node.clone()))
         };
         term.uids
             .retain(|node, _| term.pods.contains_key(node) || has_finding(node));

@@ -54,7 +54,8 @@ impl Sample {
             // An explanation costs more than a standing, and most nodes need none.
             let is_silent = standing.suspected
                 && !explain::is_failure(standing.verdict)
-                && (judge.explain(&standing.node.name)).is_some_and(|it| explain::is_silent(&it));
+                && (judge.explain(&standing.node.name))
+                    .is_some_and(|explanation| explain::is_silent(&explanation));
             let seen = NodeState {
                 is_silent,
                 zone,

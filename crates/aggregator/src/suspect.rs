@@ -63,10 +63,10 @@ impl Suspect {
 
     fn new(explanation: Explanation, is_pods_only: bool, restricted: bool, minority: bool) -> Self {
         let found = explanation.found.as_ref();
-        let silence = found.filter(|it| it.verdict == Verdict::Unreachable);
+        let silence = found.filter(|found| found.verdict == Verdict::Unreachable);
         let unknown =
-            (explanation.seen.ready.clone()).filter(|it| it.status == ReadyStatus::Unknown);
-        let reason = unknown.as_ref().map(|it| it.reason.as_str());
+            (explanation.seen.ready.clone()).filter(|ready| ready.status == ReadyStatus::Unknown);
+        let reason = unknown.as_ref().map(|ready| ready.reason.as_str());
         let is_pods_only = is_pods_only && unknown.is_none();
         let is_unreachable = if is_pods_only {
             // The judge confirms a pod mark only while the circuit breakers allow it.
@@ -74,7 +74,7 @@ impl Suspect {
         } else if reason == Verdict::Unreachable.reason() {
             // The mark has passed the circuit breakers. A new leader needs witnesses of its own.
             explanation.standing.verdict == Verdict::Unreachable
-                && silence.is_some_and(|it| it.evidence.rounds >= ROUNDS_MIN)
+                && silence.is_some_and(|found| found.evidence.rounds >= ROUNDS_MIN)
         } else {
             // Any other mark shows only that the kubelet has failed.
             !minority && unreachable::confirms(&explanation, restricted)
@@ -84,12 +84,13 @@ impl Suspect {
             is_port_silent: silence.is_some_and(|found| found.evidence.port == Port::Silent),
             unknown,
             is_pods_only,
-            silent_since: silence.map(|it| it.evidence.began),
+            silent_since: silence.map(|found| found.evidence.began),
             is_unreachable,
             is_held: explanation.seen.hold,
             is_proven_off: false,
-            host_answers: found
-                .is_some_and(|it| !matches!(it.evidence.port, Port::Silent | Port::NeverReachable)),
+            host_answers: found.is_some_and(|found| {
+                !matches!(found.evidence.port, Port::Silent | Port::NeverReachable)
+            }),
             heard: explanation.standing.heard,
             node: explanation.seen.node,
         }

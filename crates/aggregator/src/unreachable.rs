@@ -12,7 +12,7 @@ pub(crate) const IN_TREE_REASON: &str = "NodeStatusUnknown";
 pub(super) fn is_confirmed(judge: &Judge, node: &NodeRef) -> bool {
     let restricted = is_restricted(judge);
     let explanation = judge.explain(&node.name);
-    explanation.is_some_and(|it| it.seen.node == *node && confirms(&it, restricted))
+    explanation.is_some_and(|known| known.seen.node == *node && confirms(&known, restricted))
 }
 
 pub(super) fn is_restricted(judge: &Judge) -> bool {

@@ -103,7 +103,7 @@ impl Issuer {
         let Some(term) = term.filter(|_| self.kube.readiness().is_ready()) else {
             // The pods of a marked node may be gone by the end of an API outage.
             self.cases
-                .retain(|_, it| term.is_some() && it.suspect.unknown.is_some());
+                .retain(|_, case| term.is_some() && case.suspect.unknown.is_some());
             // Until the next refresh as a ready leader, a node may return without our noticing.
             self.last_orders = LastOrders::default();
             self.ledger.lock().update(now, Vec::new(), Duration::ZERO);
@@ -115,13 +115,14 @@ impl Issuer {
         let spacing = REFRESH_PER_SUSPECT * suspects.len() as u32;
         for suspect in suspects {
             let former = former.remove(&suspect.node.uid);
-            let answered = former.as_ref().and_then(|it| it.answered);
+            let answered = former.as_ref().and_then(|case| case.answered);
             // Pods may start and end once the node shows life.
             let stays_marked = suspect.unknown.is_some() && !suspect.host_answers;
             let former = former.filter(|_| suspect.silent_since.is_some() || stays_marked);
             let case = Case {
                 answered: suspect.host_answers.then_some(now).or(answered),
-                addresses: former.map_or(Addresses::Unlisted { failures: 0 }, |it| it.addresses),
+                addresses: former
+                    .map_or(Addresses::Unlisted { failures: 0 }, |case| case.addresses),
                 suspect,
             };
             let delay = self.node_mark_delay(&case.suspect.node);
@@ -154,13 +155,13 @@ impl Issuer {
     fn silent_hosts(&self) -> usize {
         self.cases
             .values()
-            .filter_map(|it| it.suspect.silent_since)
+            .filter_map(|case| case.suspect.silent_since)
             .count()
     }
 
     fn node_mark_delay(&self, node: &NodeRef) -> Duration {
         let policy = self.kube.policy(node);
-        policy.map_or(self.default_delay, |it| it.node_mark_delay)
+        policy.map_or(self.default_delay, |policy| policy.node_mark_delay)
     }
 
     fn outage(&self, case: &Case, now: Moment) -> Option<Outage> {
@@ -178,12 +179,16 @@ impl Issuer {
             return None;
         }
         let may_be_early = self.silent_hosts() <= EARLY_LISTS_MAX;
-        let is_due = |it: &Suspect| it.silent_since.is_some() && (may_be_early || it.is_marked());
-        let due = self.cases.values_mut().filter_map(|it| match it.addresses {
-            Addresses::Unlisted { failures } if is_due(&it.suspect) => Some((failures, it)),
+        let is_due = |suspect: &Suspect| {
+            suspect.silent_since.is_some() && (may_be_early || suspect.is_marked())
+        };
+        let cases = self.cases.values_mut();
+        let due = cases.filter_map(|case| match case.addresses {
+            Addresses::Unlisted { failures } if is_due(&case.suspect) => Some((failures, case)),
             _ => None,
         });
-        let (failures, case) = due.min_by_key(|it| (it.0, Reverse(it.1.suspect.silent_since)))?;
+        let (failures, case) =
+            due.min_by_key(|(failures, case)| (*failures, Reverse(case.suspect.silent_since)))?;
         case.addresses = Addresses::Listing { failures };
         let (client, node) = (self.client.clone(), case.suspect.node.clone());
         let is_control_plane = self.kube.is_control_plane(&node);

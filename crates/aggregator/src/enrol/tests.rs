@@ -427,8 +427,8 @@ impl Cluster {
     fn failed_members(&mut self, ignored: Option<&Identity>) -> BTreeSet<String> {
         let ignored = ignored.map(Identity::key);
         let notifications = std::iter::from_fn(|| self.notifications.try_recv().ok());
-        let notifications = notifications.filter(|it| Some(it.by) != ignored);
-        let failed_members = notifications.filter_map(|it| match it.what {
+        let notifications = notifications.filter(|event| Some(event.by) != ignored);
+        let failed_members = notifications.filter_map(|event| match event.what {
             Activity::Mesh(MeshEvent::StateChanged { key, to, .. })
                 if to.is_gone() && Some(key) != ignored =>
             {

@@ -101,7 +101,7 @@ async fn long_polls_are_limited_and_share_their_samples() {
     assert_eq!(rejected.count(), 1);
     let served = answers.iter().flatten();
     assert!(
-        served.clone().all(|it| it.live.nodes.is_empty()),
+        served.clone().all(|answer| answer.live.nodes.is_empty()),
         "{answers:?}"
     );
     // No more samples than for one client that waits for three seconds.

@@ -33,7 +33,7 @@ fn export(Snapshot { findings, summary }: &Snapshot) {
     let labels: Vec<_> = labels.collect();
     for &kind in KINDS {
         for &scope in SCOPES {
-            let count = labels.iter().filter(|it| **it == (kind, scope)).count();
+            let count = labels.iter().filter(|pair| **pair == (kind, scope)).count();
             gauge!(FINDINGS, "kind" => kind, "scope" => scope).set(count as f64);
         }
     }

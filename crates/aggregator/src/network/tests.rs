@@ -64,8 +64,9 @@ fn only_the_leader_reports_the_pod_network() {
     assert_eq!(report(false).pod_network, None);
 
     let pods = serde_json::to_value(report(true).pod_network).unwrap();
+    let fields = ["kind", "scope", "nodes", "since_ms"];
     let findings = pods["findings"].as_array().unwrap().iter();
-    let findings = findings.map(|it| json!([it["kind"], it["scope"], it["nodes"], it["since_ms"]]));
+    let findings = findings.map(|found| json!(fields.map(|field| &found[field])));
     let expected = [
         json!(["Unreachable", "node", ["c"], 0]),
         json!(["NoDirectPath", "pair", ["a", "b"], 60_000]),
@@ -108,7 +109,10 @@ async fn metrics_appear_with_the_first_snapshot_and_reset_with_the_leadership() 
         r#"loss_ratio{paths="worst_node"} 0.75"#,
         r#"round_trip_seconds{paths="between_zones"} 0.002"#,
     ] {
-        assert!(leading.iter().any(|it| it == line), "{line}: {leading:#?}");
+        assert!(
+            leading.iter().any(|row| row == line),
+            "{line}: {leading:#?}"
+        );
     }
 
     for line in series(None).await {

@@ -69,8 +69,8 @@ fn each_unknown_condition_has_its_own_order_and_a_ready_node_has_none() {
     };
     // Consecutive releases must agree on it.
     assert_eq!(id(|_| {}), Some(8_454_048_128_088_538_448));
-    assert_ne!(id(|_| {}), id(|it| it.transition = Some(1)));
-    assert_eq!(id(|it| it.status = ReadyStatus::True), None);
+    assert_ne!(id(|_| {}), id(|ready| ready.transition = Some(1)));
+    assert_eq!(id(|ready| ready.status = ReadyStatus::True), None);
 }
 
 #[test]

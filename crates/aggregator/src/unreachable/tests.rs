@@ -63,9 +63,9 @@ fn only_the_verdict_unreachable_confirms() {
 #[test]
 fn incomplete_evidence_or_a_judge_that_may_not_write_confirms_nothing() {
     let changes: [fn(&mut Explanation); 3] = [
-        |it| it.found = None,
-        |it| it.found.as_mut().unwrap().ripe = false,
-        |it| it.may_write = false,
+        |explanation| explanation.found = None,
+        |explanation| explanation.found.as_mut().unwrap().ripe = false,
+        |explanation| explanation.may_write = false,
     ];
     for change in changes {
         let mut explanation = explained(IN_TREE_REASON, Verdict::Unreachable);
@@ -81,9 +81,9 @@ fn a_circuit_breaker_applies_unless_kubernetes_saw_the_heartbeats_stop() {
     let other = explained("SetByAnotherTool", Verdict::Unreachable);
     assert!(confirms(&other, false));
     let trips: [fn(&mut Brakes); 3] = [
-        |it| it.minority = true,
-        |it| it.share = true,
-        |it| it.graded = true,
+        |brakes| brakes.minority = true,
+        |brakes| brakes.share = true,
+        |brakes| brakes.graded = true,
     ];
     for trip in trips {
         let mut brakes = Brakes::default();

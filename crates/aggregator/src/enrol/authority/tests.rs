@@ -138,7 +138,8 @@ async fn a_running_aggregator_restores_both_objects_even_during_a_rotation() {
 #[tokio::test]
 async fn a_new_aggregator_waits_for_a_running_one_to_restore_the_ca() {
     let cluster = Installed::new("wait").await;
-    let [mut old, mut new] = ["old", "new"].map(|it| cluster.aggregator(it, Lifetimes::SHIPPED));
+    let [mut old, mut new] =
+        ["old", "new"].map(|name| cluster.aggregator(name, Lifetimes::SHIPPED));
     old.obtain().await;
     cluster.add_ready_pod().await;
     let before = cluster.stored().await;
