@@ -238,7 +238,10 @@ pub const RESEED_INTERVAL: Duration = Duration::from_secs(300);
 /// The maximum interval between joins through a seed while no aggregator is alive, as when all were
 /// removed and return at the seed addresses. One member that finds them is enough.
 pub const RESEED_LONELY: Duration = Duration::from_secs(10);
-/// The time per member to which that maximum interval grows in a large mesh, so that thousands of
+/// How long a member may hear no aggregator before it searches the seeds, whatever its table says. A
+/// mesh that forms on a busy machine lacks such links for a while, and joins would overload the seeds.
+pub(crate) const SEARCH_AFTER: Duration = Duration::from_secs(60);
+/// The time per member to which [`RESEED_LONELY`] grows in a large mesh, so that thousands of
 /// members do not contact returning aggregators at once.
 pub const RESEED_EACH: Duration = Duration::from_millis(20);
 /// The mesh size up to which [`RANDOM_FAR`] and [`RESEED_INTERVAL`] apply unscaled. In a larger

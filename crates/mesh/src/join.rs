@@ -10,7 +10,7 @@ use swimlet_protocol::{MemberKey, Moment};
 
 use crate::constants::{
     ISLAND_MAX, JOIN_GIVE_UP, JOIN_PARALLEL, JOIN_RETRY_MAX, JOIN_RETRY_MIN, PEERS_MAX,
-    REJOIN_AFTER, RESEED_EACH, RESEED_INTERVAL, RESEED_LONELY, SEEDS_MAX,
+    REJOIN_AFTER, RESEED_EACH, RESEED_INTERVAL, RESEED_LONELY, SEARCH_AFTER, SEEDS_MAX,
 };
 use crate::links::Links;
 use crate::local::Local;
@@ -32,8 +32,10 @@ pub(crate) struct Joins {
     /// Whether a sync was answered since this member last lost all its links.
     joined: bool,
     unlinked_since: Option<Moment>,
-    /// Whether no aggregator was alive at the last sweep.
+    /// Whether this member was out of contact with the aggregators at the last sweep.
     without_aggregator: bool,
+    /// The number of searches for an aggregator, which try the seeds in turn.
+    searches: u64,
 }
 
 /// A join in flight.
@@ -57,11 +59,16 @@ impl Joins {
             joined: false,
             unlinked_since: None,
             without_aggregator: false,
+            searches: 0,
         }
     }
 
     pub(crate) const fn is_joined(&self) -> bool {
         self.joined
+    }
+
+    pub(crate) const fn is_without_aggregator(&self) -> bool {
+        self.without_aggregator
     }
 
     /// Returns whether this member has joined and no attempt is in flight.
@@ -146,6 +153,10 @@ impl Joins {
         let mut addresses = self.candidates(local);
         if self.without_aggregator && !self.seeds.is_empty() {
             addresses.retain(|address| self.seeds.contains(address));
+            // Searches are minutes apart in a large mesh, and random ones could keep missing the last live seed.
+            self.searches += 1;
+            let turn = local.key().0.wrapping_add(self.searches);
+            return Some(addresses[turn.checked_rem(addresses.len() as u64)? as usize]);
         }
         addresses.into_iter().choose(&mut rt.rng)
     }
@@ -239,13 +250,18 @@ impl Joins {
         timers.set_at_latest(Timer::Join, now);
     }
 
-    /// Expires attempts, and goes back to the seeds if no aggregator is alive or no link is left.
+    /// Expires attempts, and goes back to the seeds if no aggregator is in contact or no link is left.
     pub(crate) fn sweep(&mut self, now: Moment, links: &Links, table: &Table, rt: &mut Runtime) {
         self.attempts
             .retain(|_, attempt| now.since(attempt.since) < JOIN_GIVE_UP);
-        // A missing link to an aggregator is no reason to search. All members lack one while a mesh
-        // forms on a busy machine, and their joins would overload the seeds.
-        let without = !table.has_live_aggregator();
+        // The table alone cannot show that the aggregators are gone: too few accusers may be left, and
+        // only an aggregator broadcasts another's failure.
+        let mut aggregators = table
+            .aggregators()
+            .iter()
+            .filter_map(|&key| table.member(key));
+        let without = !table.has_live_aggregator()
+            || aggregators.all(|aggregator| now.since(aggregator.heard) >= SEARCH_AFTER);
         if !std::mem::replace(&mut self.without_aggregator, without) && without {
             let delay = aggregator_search_delay(table, rt);
             rt.timers.set_at_latest(Timer::Reseed, now + delay);
@@ -275,7 +291,7 @@ impl Joins {
     }
 }
 
-/// Returns the delay before the next join attempt while no aggregator is alive.
+/// Returns the delay before the next join attempt while no aggregator is in contact.
 ///
 /// All members may search at once, and one that finds an aggregator is enough. The delay is spread
 /// so that some retry soon, and the whole mesh makes about fifty attempts per second.

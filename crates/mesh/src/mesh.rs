@@ -282,11 +282,13 @@ impl Mesh {
         self.rt.timers.slowdown()
     }
 
-    /// Returns whether the member needs its seeds: it has not joined yet, or knows no live
-    /// aggregator.
+    /// Returns whether the member needs its seeds: it has not joined yet, knows no live
+    /// aggregator, or has heard none for a minute.
     #[must_use]
     pub fn seeks(&self) -> bool {
-        !self.joins.is_joined() || !self.table.has_live_aggregator()
+        !self.joins.is_joined()
+            || !self.table.has_live_aggregator()
+            || self.joins.is_without_aggregator()
     }
 
     /// Returns a snapshot of the member's counters and gauges.
