@@ -18,7 +18,8 @@ pub(crate) use self::indirect::IndirectResult;
 pub(crate) use self::target::Requester;
 use self::target::{OpenProbe, Target};
 use crate::constants::{
-    DEAF_AFTER, HOME_MISSES_MAX, MISSING_INTERVAL, NEVER_REACHED_AFTER, PROBE_TIMEOUT, REPAIR_DELAY,
+    DEAF_AFTER, ESCALATION_INTERVAL_MAX, HOME_MISSES_MAX, MISSING_INTERVAL, NEVER_REACHED_AFTER,
+    PROBE_TIMEOUT, REPAIR_DELAY,
 };
 use crate::health::Health;
 use crate::links::Links;
@@ -173,20 +174,30 @@ impl Prober {
 
     /// Returns the subjects that have never answered, and that no peer has reached for
     /// [`NEVER_REACHED_AFTER`]. Returns none if no target at all has answered this member.
-    pub(crate) fn unreached(&self, now: Moment) -> Vec<Unreached> {
+    ///
+    /// One that stays so is returned only every [`ESCALATION_INTERVAL_MAX`]. Without an aggregator,
+    /// no member collects enough accusations to declare it Down.
+    pub(crate) fn take_unreached(&mut self, now: Moment) -> Vec<Unreached> {
+        let mut unreached = Vec::new();
         if !self.targets.values().any(|target| target.has_answered) {
-            return Vec::new();
+            return unreached;
         }
-        let targets = self.targets.iter();
-        targets
-            .filter(|(_, target)| target.is_subject && !target.has_answered)
-            .map(|(&subject, target)| Unreached {
-                subject,
-                unvouched_for: now.since(target.vouched_at.unwrap_or(target.since)),
-                has_pending_requests: !target.pending_helpers.is_empty(),
-            })
-            .filter(|unreached| unreached.unvouched_for >= NEVER_REACHED_AFTER)
-            .collect()
+        for (&subject, target) in self.targets.iter_mut() {
+            let unvouched_for = now.since(target.vouched_at.unwrap_or(target.since));
+            if !target.is_subject || target.has_answered || unvouched_for < NEVER_REACHED_AFTER {
+                continue;
+            }
+            let is_new = unvouched_for < NEVER_REACHED_AFTER + ESCALATION_INTERVAL_MAX;
+            if is_new || now.since(target.unreached_at) >= ESCALATION_INTERVAL_MAX {
+                target.unreached_at = now;
+                unreached.push(Unreached {
+                    subject,
+                    unvouched_for,
+                    has_pending_requests: !target.pending_helpers.is_empty(),
+                });
+            }
+        }
+        unreached
     }
 
     /// Replaces the set of members that this one observes.

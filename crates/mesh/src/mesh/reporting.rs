@@ -31,7 +31,7 @@ impl Mesh {
     /// Suspects subjects that have never answered this member, so that no dead member stays in the
     /// tables. The aggregators' tables learn of it, but their judges do not.
     pub(super) fn accuse_unreached(&mut self, now: Moment) {
-        for unreached in self.prober.unreached(now) {
+        for unreached in self.prober.take_unreached(now) {
             let subject = unreached.subject;
             // A member that is short of CPU postpones its dials, and lets them time out.
             let was_tried =

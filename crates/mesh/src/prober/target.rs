@@ -42,6 +42,8 @@ pub(super) struct Target {
     missed_at: Moment,
     /// When a miss last led to indirect probes.
     pub(super) escalated_at: Option<Moment>,
+    /// When it was last pursued as a subject that has never answered.
+    pub(super) unreached_at: Moment,
     /// The number of probes missed before the first answer.
     pub(super) initial_misses: u32,
     /// When another observer last reached the peer.
@@ -133,6 +135,7 @@ impl Target {
             misses: 0,
             missed_at: now,
             escalated_at: None,
+            unreached_at: now,
             initial_misses: 0,
             vouched_at: None,
             requesters: Vec::new(),
