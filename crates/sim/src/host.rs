@@ -65,6 +65,8 @@ pub(crate) enum Stalled {
     KubeletRequest(KubeletJob),
     Request(Request),
     FromApi(Pid, ClientEvent),
+    /// The pod marker's replies and next calls.
+    PodCalls(MemberId),
 }
 
 impl Hosts {

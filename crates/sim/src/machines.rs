@@ -151,6 +151,7 @@ impl Machines<'_> {
                 Stalled::KubeletRequest(job) => Kubelets::send(self.env, self.api, job),
                 Stalled::Request(request) => self.api.send(self.env, request),
                 Stalled::FromApi(to, event) => self.deliver_event(to, ProcessEvent::Client(event)),
+                Stalled::PodCalls(member) => self.with_process(member, Process::poll_pods),
             }
         }
     }

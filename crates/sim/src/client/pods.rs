@@ -1,7 +1,8 @@
 //! Connects the production pod marker to simulated API calls.
 //!
-//! A call takes effect when it is sent, and its reply comes after the server's latency. These calls
-//! use no random number, connection or CPU time, so they change nothing else in a run.
+//! A call takes effect when it is sent, and its reply comes after the server's latency. A stalled host
+//! delays both. These calls use no random number, connection or CPU time, so they change nothing else
+//! in a run.
 
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use super::{CALL_TIMEOUT, KubeClient};
 use crate::api::ApiServer;
 use crate::env::Env;
 use crate::event::Event;
+use crate::host::Stalled;
 use crate::record::NodeId;
 
 /// As in the aggregator's judge task.
@@ -118,6 +120,10 @@ impl KubeClient {
 
     /// Continues the passes whose calls have ended, and begins those that are due.
     pub(crate) fn poll_pods(&mut self, env: &mut Env, api: &mut ApiServer) {
+        let host = env.members.host(self.me);
+        if env.hosts.is_stalled(host) {
+            return env.hosts.stall(host, Stalled::PodCalls(self.me));
+        }
         let moment = self.now(env);
         let mode_of = |name: &NodeName| match env.hosts.named(name) {
             Some(node) if env.settings.is_observed(node, env.now()) => Mode::Observe,
