@@ -62,7 +62,8 @@ pub enum Name {
     /// No member table entry stays rolled back to an older version for [`NEWEST_WITHIN`].
     Newest,
     /// After [`HEALED_WITHIN`] without a disturbance, every live member sees every other. A minute after
-    /// the last fault has ended, traffic is below twice its idle rate.
+    /// the last fault has ended, traffic is below twice its idle rate. An agent that cannot start is a
+    /// lasting fault.
     Healed,
     /// After [`RECOVERED_WITHIN`] without a disturbance, an aggregator leads and considers every
     /// healthy node alive.

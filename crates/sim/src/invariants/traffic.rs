@@ -7,7 +7,7 @@ use swimlet_protocol::Moment;
 
 use super::mesh::{LOSS_MAX, is_disturbance};
 use super::{Checker, Facts, Name, Reporter};
-use crate::record::{FaultId, Record, What};
+use crate::record::{FaultId, NodeId, Record, What};
 use crate::settings::Settings;
 
 /// The quiet time after which traffic is measured. A member that was declared down is dialled again
@@ -38,6 +38,14 @@ impl IdleTraffic {
             window: None,
         }
     }
+
+    /// Whether a failing image pull keeps an agent from starting. Peers check its host meanwhile.
+    fn has_blocked_agent(&self, facts: &dyn Facts) -> bool {
+        (0..facts.nodes()).map(NodeId).any(|node| {
+            self.settings.failing_pull(node, facts.now()).is_some()
+                && (facts.truth(node)).is_some_and(|truth| truth.exists && !truth.agent)
+        })
+    }
 }
 
 impl Checker for IdleTraffic {
@@ -56,7 +64,8 @@ impl Checker for IdleTraffic {
         let now = facts.now();
         let changed_at = self.settings.changes(self.quiet_since, now).max();
         let quiet = now.since(changed_at.unwrap_or(self.quiet_since));
-        if quiet < SETTLED_WITHIN || !self.active.is_empty() || facts.loss() > LOSS_MAX {
+        let has_fault = !self.active.is_empty() || self.has_blocked_agent(facts);
+        if quiet < SETTLED_WITHIN || has_fault || facts.loss() > LOSS_MAX {
             self.window = None;
             return;
         }
