@@ -8,6 +8,7 @@ use swimlet_protocol::{MemberState, Moment};
 use super::{Checker, Facts, HEALED_WITHIN, NEWEST_WITHIN, Name, Reporter, is_host_healthy};
 use crate::fault::Fault;
 use crate::record::{MemberId, NodeId, Reach, Record, What};
+use crate::truth::held_throughout;
 use crate::units::Ppm;
 
 /// Above this many members, checking every pair would cost more than the run itself.
@@ -137,7 +138,17 @@ impl Checker for Healed {
             return;
         }
         self.checked = true;
-        let live = live(facts);
+        // A host that stalls again and again is healthy between two stalls, but its members have not recovered.
+        let (now, mut live) = (facts.now(), live(facts));
+        let stayed_healthy = |node| {
+            held_throughout(
+                facts.history(node),
+                now.before(HEALED_WITHIN),
+                now,
+                is_host_healthy,
+            )
+        };
+        live.retain(|member| facts.runs_on(*member).is_some_and(stayed_healthy));
         // Without an aggregator, a starting member has no seed to join through.
         if !live.iter().any(|member| facts.is_aggregator(*member)) {
             return;

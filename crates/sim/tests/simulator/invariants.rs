@@ -435,6 +435,11 @@ fn a_live_member_still_down_after_the_quiet_period_violates_healed() {
         },
     ));
     assert_eq!(violated(&facts, &[]), []);
+    // Its time begins when the stall ends.
+    facts.histories[0].push((at(199), HEALTHY));
+    assert_eq!(violated(&facts, &[]), []);
+    facts.now = at(320);
+    assert_eq!(violated(&facts, &[]), [Name::Healed]);
 }
 
 #[test]
