@@ -47,6 +47,8 @@ struct History {
     through_node: NodeRequests,
     /// See [`Checker::set_kubelet`].
     kubelet: Kubelet,
+    /// See [`Checker::set_extra_time`].
+    extra_time: Duration,
     /// When its kubelet last worked while no detector could know that.
     looked_dead: Option<Duration>,
     /// Whether it is open if the kubelet could renew in the latest interval.
@@ -64,6 +66,8 @@ struct Outage {
     began: Duration,
     /// The latest exemption, and when it last applied. The deadline counts from then.
     stopped: Option<(Exemption, Duration)>,
+    /// The most that was added to the deadline during it.
+    extra_time: Duration,
     /// Whether the outage is in the tally.
     counted: bool,
     /// Whether it was marked or reported as a violation.
@@ -140,6 +144,14 @@ impl Checker {
         }
     }
 
+    /// Sets how much later than by [`Rule::NotLater`] a node may be marked, because of its mark delay or
+    /// because the aggregators have less CPU than the manual requires. The other rules do not change.
+    pub fn set_extra_time(&mut self, node: usize, extra_time: Duration) {
+        if let Some(history) = self.nodes.get_mut(node) {
+            history.extra_time = extra_time;
+        }
+    }
+
     /// Sets how long Kubernetes alone leaves a failed node Ready, if that is longer than by default. A node that
     /// is marked during a shared cause counts towards it for that long.
     pub const fn set_in_tree_grace(&mut self, grace: Duration) {
@@ -194,25 +206,27 @@ impl Checker {
         node: &Node,
         exemption: Option<Exemption>,
     ) -> Option<Violation> {
-        let now = self.now;
+        let (now, extra_time) = (self.now, self.nodes[index].extra_time);
         let outage = self.nodes[index].outage.as_mut().filter(|it| !it.closed)?;
+        outage.extra_time = outage.extra_time.max(extra_time);
         let lasted = now.saturating_sub(outage.began);
         outage.stopped = exemption.map(|why| (why, now)).or(outage.stopped);
         let since = outage.stopped.map_or(outage.began, |(_, at)| at);
         let overlaps = |until: &&Duration| **until + FOLLOWS_WITHIN >= outage.began;
         // One of them is the failure itself.
-        let deadline = if self.faults.values().filter(overlaps).count() > 1 {
+        let bound = if self.faults.values().filter(overlaps).count() > 1 {
             MARKED_WITHIN_OVERLAP
         } else {
             MARKED_WITHIN
         };
+        let deadline = bound + outage.extra_time;
         let overdue = !node.is_unknown && now.saturating_sub(since) > deadline;
         let late = lasted > deadline;
         if (node.is_unknown || late) && !std::mem::replace(&mut outage.counted, true) {
             let excuse = outage.stopped.filter(|_| late).map(|(why, _)| why);
             self.tally.not_later.record(excuse);
             if excuse.is_none() {
-                self.bounds.record(deadline, lasted);
+                self.bounds.record(bound, lasted);
             }
         }
         outage.closed = node.is_unknown || overdue;
@@ -324,6 +338,7 @@ impl History {
             self.outage.get_or_insert(Outage {
                 began: before,
                 stopped: None,
+                extra_time: Duration::ZERO,
                 counted: false,
                 closed: false,
             });

@@ -9,7 +9,8 @@
 //! | [`Rule::NotWrong`] | a node whose kubelet could have renewed a Lease is not marked |
 //! | [`Rule::NotHasty`] | a host that still answers is not marked within [`GRACE`] of the last possible renewal |
 //!
-//! Call [`Checker::observe`] about once a second and just before each [`Checker::mark`].
+//! Call [`Checker::observe`] about once a second and just before each [`Checker::mark`]. Under a mark
+//! delay, or with too little CPU, a mark may come later but must come: see [`Checker::set_extra_time`].
 //!
 //! # Exemptions
 //!

@@ -76,6 +76,19 @@ fn a_failure_is_overdue_after_85_s_and_reported_once() {
 }
 
 #[test]
+fn extra_time_moves_only_the_deadline_of_its_node() {
+    let mut run = Run::with(KUBELET_DEAD);
+    run.cluster.nodes[1] = CRASHED;
+    run.checker.set_extra_time(0, Duration::from_secs(40));
+    assert_eq!(run.mark_after(10), [Rule::NotHasty]);
+    // The failure keeps the time of a delay that is removed during it.
+    run.checker.set_extra_time(0, Duration::ZERO);
+    assert_eq!(run.pass(76), [Rule::NotLater]);
+    assert_eq!(run.pass(39), []);
+    assert_eq!(run.pass(1), [Rule::NotLater]);
+}
+
+#[test]
 fn the_deadline_is_120_s_only_if_another_fault_overlaps_or_ended_within_a_minute() {
     // The failure begins at 120 s.
     for (other_ends, deadline) in [(59, 85), (60, 120), (150, 120)] {

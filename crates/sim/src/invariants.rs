@@ -7,7 +7,7 @@
 //!
 //! | Invariant | Requirement |
 //! | --- | --- |
-//! | [`Name::NotLater`] | a node whose kubelet cannot renew a Lease is marked within 85 s, or 120 s if faults overlap; proof of power-off ends a delay |
+//! | [`Name::NotLater`] | a node whose kubelet cannot renew a Lease is marked within 85 s, or 120 s if faults overlap, plus its mark delay, plus 60 s if the aggregators lack CPU; proof of power-off ends a delay |
 //! | [`Name::NotWrong`] | a node whose kubelet could renew a Lease is not marked |
 //! | [`Name::NotHasty`] | a host that still answers is not marked within 50 s of its failure |
 //! | [`Name::Fresh`] | the evidence of every mark began after the kubelet's last status update |
@@ -42,6 +42,7 @@ use crate::topology::Topology;
 use crate::units::Ppm;
 
 pub(crate) use mesh::live;
+pub(crate) use rules::STARVED_EXTRA_TIME;
 
 /// An invariant's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]

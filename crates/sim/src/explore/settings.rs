@@ -4,6 +4,7 @@
 use std::num::NonZeroU32;
 
 use super::generate::{Rng, generate};
+use crate::invariants::STARVED_EXTRA_TIME;
 use crate::scenario::{Feature, Pool, Scenario, ScenarioFile, Setting};
 use crate::topology::Profile;
 use crate::units::Span;
@@ -45,6 +46,9 @@ pub fn generate_file(seed: u64) -> ScenarioFile {
         let limit =
             NonZeroU32::new(millicores).map(|millicores| Feature::AggregatorCpu { millicores });
         file.settings.extend(limit.map(Setting::new));
+        // Marks may come later, and the run must last long enough to show that they come.
+        let lasts = file.scenario.lasts.duration() + STARVED_EXTRA_TIME;
+        file.scenario.lasts = Span::from_secs(lasts.as_secs());
     }
     file
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swimlet_checker::{self as checker, Bounds, Cluster, GRACE, Held, RENEWAL, Rule, Tally};
-use swimlet_protocol::Moment;
+use swimlet_protocol::{Moment, Role};
 
 use super::{Checker, Facts, Name, NodeFacts, Reporter, does_kubelet_work, is_host_healthy};
 use crate::fault::{Fault, KubeletState};
@@ -21,6 +21,8 @@ use requests::{Delays, TIMEOUT};
 const JOINS: Duration = Duration::from_secs(30);
 /// The time in which an aggregator that can write must replace a leader that cannot.
 const ELECTION: Duration = Duration::from_secs(25);
+/// How much later a mark may come while an aggregator has less CPU than docs/scale.md requires.
+pub(crate) const STARVED_EXTRA_TIME: Duration = Duration::from_secs(60);
 
 /// Checks [`Name::NotLater`], [`Name::NotWrong`] and [`Name::NotHasty`].
 #[derive(Default)]
@@ -193,6 +195,7 @@ impl Rules {
                 grace
             });
         }
+        self.set_extra_times(facts);
         let ids = (0..facts.nodes()).map(NodeId);
         let mut nodes: Vec<_> = ids.map(|node| self.node(&interval, node)).collect();
         let sees_echoes = can_write && self.electing_since.is_none();
@@ -209,6 +212,21 @@ impl Rules {
             can_write,
             api_server_lost: std::mem::take(&mut self.api_server_lost),
             nodes,
+        }
+    }
+
+    /// Lets marks come later under a mark delay, and below the manual's CPU rule.
+    fn set_extra_times(&mut self, facts: &dyn Facts) {
+        let (settings, now, nodes) = (&self.settings, facts.now(), facts.nodes());
+        let required = (nodes / 5).max(if nodes > 10 { 50 } else { 0 });
+        let is_starved = facts.aggregator_hosts().into_iter().any(|host| {
+            let limit = settings.millicores(host, Role::Aggregator, now);
+            limit.is_some_and(|limit| limit < required)
+        });
+        for node in 0..nodes {
+            let delay = settings.delay(NodeId(node), now, facts.topology().node_mark_delay);
+            let extra_time = delay + STARVED_EXTRA_TIME * u32::from(is_starved);
+            self.checker.set_extra_time(node as usize, extra_time);
         }
     }
 

@@ -47,7 +47,7 @@ fn random_settings_keep_the_faults_round_trip_and_cover_every_feature() {
     let mut kinds = Vec::new();
     for seed in 0..100 {
         let file = generate_file(seed);
-        assert_eq!(file.scenario, generate(seed));
+        assert_eq!(file.scenario.faults, generate(seed).faults);
         assert_eq!(ScenarioFile::parse(&file.to_toml().unwrap()).unwrap(), file);
         for setting in &file.settings {
             let kind = std::mem::discriminant(&setting.what);
