@@ -6,14 +6,10 @@ mod limits;
 mod mutant;
 
 mod writes {
+    mod fixtures;
+    mod staleness;
+
     mod pods {
         mod machine;
-    }
-
-    mod writer {
-        pub(crate) mod fixtures;
-        mod staleness;
-
-        pub(crate) use staleness::overtaken;
     }
 }

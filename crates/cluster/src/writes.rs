@@ -3,9 +3,12 @@
 pub(crate) mod endpoint_queue;
 pub mod endpoints;
 pub mod events;
+#[cfg(test)]
+mod fixtures;
 mod handle;
 pub(crate) mod node_condition;
 pub mod pod_network;
 pub mod pods;
 pub mod seeds;
+mod staleness;
 pub mod writer;

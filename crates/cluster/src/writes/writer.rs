@@ -15,12 +15,9 @@
 mod attempt;
 pub(crate) mod deadlines;
 mod failures;
-#[cfg(test)]
-pub(crate) mod fixtures;
 pub mod machine;
 mod queue;
 pub mod schedule;
-mod staleness;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -34,10 +31,10 @@ pub use self::deadlines::CALL_TIMEOUT;
 use self::deadlines::Deadlines;
 pub(crate) use self::queue::Queue;
 use self::schedule::{Ended, LOOK_EVERY};
-pub use self::staleness::{overtaken, renewed};
 use crate::connection::fault::Fault;
 use crate::tasks::clock::sleep_until;
 use crate::tasks::context::Context;
+pub use crate::writes::staleness::{overtaken, renewed};
 
 /// The counters of the condition writer.
 #[derive(Debug, Default)]

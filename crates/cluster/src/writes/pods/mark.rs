@@ -22,7 +22,7 @@ use crate::objects::lease::{self, NODE_LEASE_NAMESPACE};
 use crate::objects::node::{NodeView, slim_metadata};
 use crate::tasks::context::Context;
 use crate::writes::events::EventContent;
-use crate::writes::writer::renewed;
+use crate::writes::staleness::renewed;
 
 /// The timeout for one call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);

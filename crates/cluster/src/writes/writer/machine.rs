@@ -8,9 +8,9 @@ use swimlet_protocol::Moment;
 use swimlet_verdict::{Decision, LeaseRead, NodeSeen, WriteOutcome};
 
 use super::schedule::Begun;
-use super::{overtaken, renewed};
 use crate::Mode;
 use crate::connection::fault::Fault;
+use crate::writes::staleness::{overtaken, renewed};
 
 /// The longest condition message, in characters: enough for every named witness, and short enough
 /// for `kubectl describe`.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use swimlet_verdict::{Decision, Mode, NodeRef, NodeSeen, ReadyCondition, ReadyStatus};
 
-use crate::writes::writer::overtaken;
+use crate::writes::staleness::overtaken;
 
 /// One `Ready=Unknown` condition of one Node, or one decision to mark only its pods.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 use swimlet_verdict::{ReadyCondition, ReadyStatus};
 
 use super::*;
-use crate::writes::writer::fixtures::{decision, fresh, ready};
+use crate::writes::fixtures::{decision, fresh, ready};
 
 fn at(seconds: u64) -> Moment {
     Moment::ORIGIN + Duration::from_secs(seconds)

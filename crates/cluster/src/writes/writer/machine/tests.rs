@@ -4,7 +4,7 @@ use std::time::Duration;
 use swimlet_verdict::{Rule, Verdict};
 
 use super::*;
-use crate::writes::writer::fixtures::{decision, fresh};
+use crate::writes::fixtures::{decision, fresh};
 use crate::writes::writer::schedule::Schedule;
 
 const NOW: Now = Now {

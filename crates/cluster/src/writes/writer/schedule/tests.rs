@@ -1,7 +1,7 @@
 use swimlet_verdict::{NodeRef, Verdict};
 
 use super::*;
-use crate::writes::writer::fixtures;
+use crate::writes::fixtures;
 
 const START: Moment = Moment::from_micros(1_000_000);
 

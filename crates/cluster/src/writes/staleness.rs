@@ -1,4 +1,4 @@
-//! Checks a decision against live reads of its Node and Lease.
+//! Checks a decision against live reads of its Node and Lease, for the writer and the pod marker.
 
 use swimlet_verdict::{
     Decision, LeaseRead, NodeSeen, ReadyCondition, ReadyStatus, Verdict, WriteOutcome,
