@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use swimlet_protocol::lock;
 use swimlet_verdict::{Input, Mode, Policy, Profile, WaitingPods, WatchHealth};
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -27,8 +28,10 @@ use crate::tasks::clock::sleep_until;
 pub use crate::tasks::config::KubeClientConfig;
 use crate::tasks::context::Context;
 use crate::watches::nodes::{self, Presence, PresenceCallback};
+use crate::watches::policy_watch::SharedPolicies;
 use crate::watches::store::{Change, NodeStore};
 use crate::watches::{leases, mode_switch, policy_watch, regime};
+use crate::writes::context::MarkContext;
 use crate::writes::events::{EventSink, NoticeRecorder};
 use crate::writes::pod_network::{self, PodNetwork};
 use crate::writes::pods::PodSelectors;
@@ -50,8 +53,9 @@ pub struct KubeClient {
     /// Never locked. The mutex only makes `KubeClient` `Sync`.
     tasks: Mutex<Vec<(&'static str, BoxFuture<'static, ()>)>>,
     context: Arc<Context>,
+    marking: Arc<MarkContext>,
+    policies: Arc<SharedPolicies>,
     heartbeat_requests: watch::Sender<heartbeats::Setting>,
-    policy_defaults: watch::Sender<Option<PolicyDefaults>>,
 }
 
 /// The reason that the Kubernetes client tasks stopped unexpectedly.
@@ -106,21 +110,21 @@ impl KubeClient {
             backlog.subscribe(),
             Arc::clone(&stats.events),
         );
-        let store = Arc::new(NodeStore::new(config.mode));
         let context = Arc::new(Context {
-            pod_marks: SharedMarks::following(&store, config.seed.wrapping_add(3)),
-            store,
+            store: Arc::new(NodeStore::new(config.mode)),
             authority: Authority::new(status.leadership.subscribe(), status.pause.subscribe()),
             clients,
             config,
-            events,
-            endpoints: Arc::default(),
             backlog,
-            nodes_listed: Notify::new(),
-            is_rolled_back: Arc::default(),
-            pools: watch::Sender::new(None),
-            pod_selectors: watch::Sender::default(),
             out,
+        });
+        let marking = Arc::new(MarkContext {
+            client: context.clients.main.clone(),
+            cluster: context.config.cluster.clone(),
+            store: Arc::clone(&context.store),
+            authority: context.authority.clone(),
+            pod_marks: SharedMarks::following(&context.store, context.seed(3)),
+            events,
         });
         let candidacy = watch::Sender::new(Candidacy::INITIAL);
         let mut client = Self {
@@ -133,34 +137,39 @@ impl KubeClient {
                 context.config.seed,
             ),
             tasks: Mutex::default(),
-            context: Arc::clone(&context),
+            context,
+            marking,
+            policies: Arc::default(),
             heartbeat_requests: watch::Sender::new(heartbeats::Setting {
                 when: HeartbeatRequests::Never,
                 routing: Routing::default(),
             }),
-            policy_defaults: watch::Sender::new(None),
         };
         client.add("events", event_sender.run());
-        let handle = client.add_tasks(&context, &status, candidacy, stats, deadlines);
+        let handle = client.add_tasks(&status, candidacy, stats, deadlines);
         (client, handle, inputs)
     }
 
-    /// Adds the tasks that work on the context, and returns the handle to them.
+    /// Adds the tasks that always run, and returns the handle to them.
     fn add_tasks(
         &mut self,
-        context: &Arc<Context>,
         status: &ElectionStatus,
         candidacy: watch::Sender<Candidacy>,
         stats: KubeClientStats,
         deadlines: Deadlines,
     ) -> KubeClientHandle {
+        let (context, marking) = (&self.context.clone(), &self.marking.clone());
         let (health, watch) = watch::channel(WatchHealth::Stale);
-        self.add("node watch", nodes::task(context, health, &stats.watch));
-        let policies = policy_watch::run(Arc::clone(context), self.policy_defaults.subscribe());
-        self.add("policies", policies);
-        let (decisions, task) = writer::task(context, &stats.writer, deadlines);
+        let policies = Arc::clone(&self.policies);
+        let task = nodes::run(context.clone(), policies, health, stats.watch.clone());
+        self.add("node watch", task);
+        let pod_marks = Arc::clone(&marking.pod_marks);
+        let task = policy_watch::run(context.clone(), self.policies.clone(), pod_marks.clone());
+        self.add("policies", task);
+        let (decisions, task) = writer::task(context, marking, &stats.writer, deadlines);
         self.add("writer", task);
-        let task = pods::run(Arc::clone(context), Arc::clone(&stats.pods));
+        let backlog = context.backlog.subscribe();
+        let task = pods::run(marking.clone(), backlog, stats.pods.clone());
         self.add("pod marker", task);
         let (regime, task) = regime::task(context);
         self.add("regime", task);
@@ -169,10 +178,11 @@ impl KubeClient {
         let (requests, router, task) =
             heartbeats::task(context, self.heartbeat_requests.subscribe());
         self.add("heartbeats", task);
-        let (access, task) = access::task(context);
+        let pools = self.policies.pools.subscribe();
+        let (access, task) = access::task(context, pools.clone());
         self.add("access check", task);
         let recorder = NoticeRecorder::new(
-            context.events.clone(),
+            marking.events.clone(),
             Arc::clone(&context.store),
             &context.config.election,
             status.uid.subscribe(),
@@ -184,15 +194,12 @@ impl KubeClient {
         self.add("relay", relay(context.out.clone(), status.clone()));
         KubeClientHandle {
             store: Arc::clone(&context.store),
-            pod_marks: Arc::clone(&context.pod_marks),
+            pod_marks,
             connections: context.clients.generation.clone(),
             recorder,
-            is_rolled_back: Arc::clone(&context.is_rolled_back),
-            endpoints: Arc::clone(&context.endpoints),
             election: status.clone(),
             api: status.api.subscribe(),
-            pools: context.pools.subscribe(),
-            pod_selectors: context.pod_selectors.subscribe(),
+            pools,
             decisions,
             lease_reads,
             requests,
@@ -252,7 +259,7 @@ impl KubeClient {
             profile,
             node_mark_delay,
         };
-        self.policy_defaults.send_replace(Some(defaults));
+        *lock(&self.policies.defaults) = Some(defaults);
         self
     }
 
@@ -273,7 +280,7 @@ impl KubeClient {
         &mut self,
         selectors: PodSelectors,
     ) -> watch::Receiver<Arc<WaitingPods>> {
-        self.context.pod_selectors.send_replace(selectors.clone());
+        lock(&self.marking.pod_marks.selectors).clone_from(&selectors);
         let (published, mut pods) = watch::channel(Arc::new(WaitingPods::Unknown));
         pods.mark_changed();
         let task = pods::waiting::run(Arc::clone(&self.context), selectors, published);
@@ -283,14 +290,15 @@ impl KubeClient {
 
     /// Watches the network probe pods, and writes the condition that the returned handle asks for.
     pub fn monitor_pod_network(&mut self) -> PodNetwork {
-        let (handle, task) = pod_network::task(&self.context);
+        let (handle, task) = pod_network::task(&self.context, self.marking.events.clone());
         self.add("pod network", task);
         handle
     }
 
     /// Marks the [endpoints] of a failed control-plane node after its pods.
     pub fn mark_endpoints(&mut self) {
-        self.add("endpoint marker", endpoints::task(&self.context));
+        let task = endpoints::task(&self.marking, self.context.seed(11));
+        self.add("endpoint marker", task);
     }
 
     /// Runs every task until `stop`, then stops writing, releases the Lease, and returns.

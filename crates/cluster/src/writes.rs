@@ -1,5 +1,6 @@
 //! What an aggregator writes: the marks of Nodes, pods and endpoints, Events and its address.
 
+pub(crate) mod context;
 pub(crate) mod endpoint_queue;
 pub mod endpoints;
 pub mod events;

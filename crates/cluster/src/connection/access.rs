@@ -175,11 +175,12 @@ type Missing = Option<Arc<[Access]>>;
 /// Returns the result of the latest check, and the task that keeps it current.
 pub(crate) fn task(
     context: &Arc<Context>,
+    pools: watch::Receiver<Summaries>,
 ) -> (watch::Receiver<Missing>, impl Future<Output = ()> + use<>) {
     let (result, receiver) = watch::channel(None);
     let context = Arc::clone(context);
     let task = async move {
-        let (client, pools) = (&context.clients.main, context.pools.subscribe());
+        let client = &context.clients.main;
         follow(client, &context.config, pools, context.seed(4), &result).await;
     };
     (receiver, task)

@@ -20,6 +20,6 @@ impl KubeClientHandle {
     /// after a restore of etcd without a revision bump.
     #[must_use]
     pub fn is_rolled_back(&self) -> bool {
-        self.is_rolled_back.load(Ordering::Relaxed) || *self.election.is_rolled_back.borrow()
+        self.store.is_rolled_back.load(Ordering::Relaxed) || *self.election.is_rolled_back.borrow()
     }
 }

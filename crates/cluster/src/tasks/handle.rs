@@ -3,7 +3,6 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use swimlet_verdict::{ApiHealth, WatchHealth};
 use tokio::sync::watch;
@@ -17,10 +16,9 @@ use crate::watches::leases::{LeaseReadQueue, LeaseStats};
 use crate::watches::nodes::WatchStats;
 use crate::watches::regime::RegimeReport;
 use crate::watches::store::NodeStore;
-use crate::writes::endpoint_queue::EndpointQueue;
 use crate::writes::events::{EventStats, NoticeRecorder};
+use crate::writes::pods::PodStats;
 use crate::writes::pods::shared::SharedMarks;
-use crate::writes::pods::{PodSelectors, PodStats};
 use crate::writes::writer::{Queue, WriterStats};
 
 /// A handle through which the rest of the process uses the Kubernetes client tasks. Cheap to clone.
@@ -34,8 +32,6 @@ pub struct KubeClientHandle {
     pub(crate) requests: RequestQueue,
     pub(crate) router: Router,
     pub(crate) recorder: NoticeRecorder,
-    pub(crate) is_rolled_back: Arc<AtomicBool>,
-    pub(crate) endpoints: Arc<EndpointQueue>,
     pub(crate) candidacy: watch::Sender<Candidacy>,
     pub(crate) election: ElectionStatus,
     pub(crate) api: watch::Receiver<Option<ApiHealth>>,
@@ -43,7 +39,6 @@ pub struct KubeClientHandle {
     pub(crate) access: watch::Receiver<Option<Arc<[Access]>>>,
     pub(crate) regime: watch::Receiver<Arc<RegimeReport>>,
     pub(crate) pools: watch::Receiver<Summaries>,
-    pub(crate) pod_selectors: watch::Receiver<PodSelectors>,
     pub(crate) stats: KubeClientStats,
 }
 

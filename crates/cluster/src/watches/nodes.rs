@@ -22,6 +22,7 @@ use crate::tasks::clock::sleep_until;
 use crate::tasks::context::{Closed, Context};
 use crate::watches::list_watch::{Collection, Event, Failure, ListWatch};
 pub use crate::watches::list_watch::{RECONNECT_DELAYS, STALE_AFTER};
+use crate::watches::policy_watch::SharedPolicies;
 use crate::watches::store::Full;
 pub use crate::watches::store::Presence;
 
@@ -52,6 +53,7 @@ pub type PresenceCallback = Arc<dyn Fn(&NodeUid, Presence) + Send + Sync>;
 
 struct NodeWatch {
     context: Arc<Context>,
+    policies: Arc<SharedPolicies>,
     stats: Arc<WatchStats>,
     /// When the store was last known to be current; `None` before the first list is complete.
     current_at: watch::Sender<Option<Instant>>,
@@ -68,26 +70,25 @@ struct List {
     listed: BTreeMap<NodeName, NodeUid>,
 }
 
-/// Returns the task, which publishes whether the store is current in `health`.
-pub(crate) fn task(
-    context: &Arc<Context>,
+/// Runs the watch, which publishes whether the store is current in `health`.
+pub(crate) async fn run(
+    context: Arc<Context>,
+    policies: Arc<SharedPolicies>,
     health: watch::Sender<WatchHealth>,
-    stats: &Arc<WatchStats>,
-) -> impl Future<Output = ()> + use<> {
-    let (context, stats) = (Arc::clone(context), Arc::clone(stats));
-    async move {
-        let (current_at, updates) = watch::channel(None);
-        let watch = NodeWatch {
-            context: Arc::clone(&context),
-            stats: Arc::clone(&stats),
-            current_at,
-            list: List::default(),
-            hold_expiry: None,
-        };
-        tokio::select! {
-            _ = watch.run() => {}
-            _ = report_health(&context, updates, health, &stats) => {}
-        }
+    stats: Arc<WatchStats>,
+) {
+    let (current_at, updates) = watch::channel(None);
+    let watch = NodeWatch {
+        context: Arc::clone(&context),
+        policies,
+        stats: Arc::clone(&stats),
+        current_at,
+        list: List::default(),
+        hold_expiry: None,
+    };
+    tokio::select! {
+        _ = watch.run() => {}
+        _ = report_health(&context, updates, health, &stats) => {}
     }
 }
 
@@ -95,7 +96,7 @@ impl NodeWatch {
     async fn run(mut self) -> Result<(), Closed> {
         let nodes = Collection::nodes(self.context.clients.main.clone());
         let mut events = ListWatch::new(nodes, self.context.seed(1))
-            .reporting_rollbacks(Arc::clone(&self.context.is_rolled_back))
+            .reporting_rollbacks(Arc::clone(&self.context.store.is_rolled_back))
             .events();
         loop {
             tokio::select! {
@@ -128,7 +129,7 @@ impl NodeWatch {
             Event::Listed => {
                 self.finish_list().await?;
                 // The cache is stale until this returns, so the judge decides nothing.
-                crate::watches::policy_watch::first_list(&self.context).await;
+                self.policies.first_list().await;
             }
             Event::Alive => {}
             Event::Applied(view) => {

@@ -5,7 +5,7 @@
 mod status;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -15,15 +15,17 @@ use kube::{Resource, ResourceExt};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use swimlet_policy::NodeLivenessPolicy;
-use swimlet_protocol::Backoff;
-use tokio::sync::watch;
+use swimlet_protocol::{Backoff, lock};
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::connection::fault::Fault;
-use crate::objects::pools::{self, PolicyDefaults, PoolSummary, Pools};
+use crate::objects::pools::{self, PolicyDefaults, PoolSummary, Pools, Summaries};
 use crate::tasks::context::Context;
 use crate::watches::list_watch::{Collection, Event, Failure, ListWatch, Watched};
+use crate::watches::store::NodeStore;
 use crate::writes::pods::machine::Outage;
+use crate::writes::pods::shared::SharedMarks;
 
 /// The longest delay between attempts while the CRD or the permission is missing.
 const UNAVAILABLE_RETRY_MAX: Duration = Duration::from_secs(30);
@@ -56,14 +58,27 @@ struct Known {
     missing_since: Option<Instant>,
 }
 
-/// Runs the watch. Without `defaults`, policies are off.
-pub(crate) async fn run(context: Arc<Context>, defaults: watch::Receiver<Option<PolicyDefaults>>) {
-    let Some(defaults) = *defaults.borrow() else {
-        context.pools.send_replace(Some(Arc::default()));
+/// The watch's settings and results.
+#[derive(Default)]
+pub(crate) struct SharedPolicies {
+    /// Set before the tasks run. Without them, policies are off.
+    pub(crate) defaults: Mutex<Option<PolicyDefaults>>,
+    nodes_listed: Notify,
+    pub(crate) pools: watch::Sender<Summaries>,
+}
+
+/// Runs the watch.
+pub(crate) async fn run(
+    context: Arc<Context>,
+    shared: Arc<SharedPolicies>,
+    marks: Arc<SharedMarks>,
+) {
+    let Some(defaults) = *lock(&shared.defaults) else {
+        shared.pools.send_replace(Some(Arc::default()));
         return std::future::pending().await;
     };
     // One ClusterRole grants both lists. From here on, a 403 cannot mean that it is not bound yet.
-    context.nodes_listed.notified().await;
+    shared.nodes_listed.notified().await;
     let collection = Collection {
         client: context.clients.main.clone(),
         requests: Request::new(NodeLivenessPolicy::url_path(&(), None)),
@@ -86,7 +101,10 @@ pub(crate) async fn run(context: Arc<Context>, defaults: watch::Receiver<Option<
                 _ = recount.tick() => !known.policies.is_empty(),
             };
             if changed {
-                policies.send_replace(apply(&context, &known, defaults, &mut applied));
+                let counted = apply(&context.store, &marks, &known, defaults, &mut applied);
+                let summaries = counted.iter().map(|(_, summary)| summary.clone());
+                shared.pools.send_replace(Some(summaries.collect()));
+                policies.send_replace(counted);
             }
         }
     };
@@ -96,20 +114,22 @@ pub(crate) async fn run(context: Arc<Context>, defaults: watch::Receiver<Option<
     }
 }
 
-/// Returns once the policies are known, so that no node is marked under the wrong settings.
-pub(crate) async fn first_list(context: &Context) {
-    context.nodes_listed.notify_one();
-    let mut pools = context.pools.subscribe();
-    let listed = tokio::time::timeout(FIRST_LIST_WAIT, pools.wait_for(Option::is_some));
-    if listed.await.is_err() {
-        tracing::warn!(
-            "cannot list NodeLivenessPolicies; until that works, all nodes get the aggregator's \
-             own mode and profile"
-        );
-        context.pools.send_if_modified(|pools| {
-            pools.get_or_insert_default();
-            false
-        });
+impl SharedPolicies {
+    /// Returns once the policies are known, so that no node is marked under the wrong settings.
+    pub(crate) async fn first_list(&self) {
+        self.nodes_listed.notify_one();
+        let mut pools = self.pools.subscribe();
+        let listed = tokio::time::timeout(FIRST_LIST_WAIT, pools.wait_for(Option::is_some));
+        if listed.await.is_err() {
+            tracing::warn!(
+                "cannot list NodeLivenessPolicies; until that works, all nodes get the aggregator's \
+                 own mode and profile"
+            );
+            self.pools.send_if_modified(|pools| {
+                pools.get_or_insert_default();
+                false
+            });
+        }
     }
 }
 
@@ -176,17 +196,17 @@ impl Known {
 /// Counts the pools, resolves all Nodes again if the settings differ from `applied`, and returns each policy with
 /// its counts.
 fn apply(
-    context: &Context,
+    store: &NodeStore,
+    pod_marks: &SharedMarks,
     known: &Known,
     defaults: PolicyDefaults,
     applied: &mut Pools,
 ) -> Vec<(NodeLivenessPolicy, PoolSummary)> {
-    let store = &context.store;
     let policies: Vec<_> = known.policies.values().cloned().collect();
     let nodes = std::iter::once_with(|| store.all()).flatten();
     let nodes = nodes.filter_map(|node| {
         let labels = store.labels(&node)?;
-        let marks = context.pod_marks.lock();
+        let marks = pod_marks.lock();
         Some((labels, marks.outage(&node).is_some_and(Outage::is_own_mark)))
     });
     let summaries = pools::summarize(&policies, nodes);
@@ -197,8 +217,6 @@ fn apply(
         let names: Vec<_> = policies.iter().map(ResourceExt::name_any).collect();
         tracing::info!(policies = names.join(","), "applied NodeLivenessPolicies");
     }
-    let shown = summaries.as_slice().into();
-    context.pools.send_replace(Some(shown));
     policies.into_iter().zip(summaries).collect()
 }
 

@@ -11,7 +11,8 @@ mod labels;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::Mutex;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
 
 use jiff::Timestamp;
 use swimlet_protocol::{NodeName, lock};
@@ -61,6 +62,8 @@ pub(crate) struct NodeStore {
     state: Mutex<State>,
     subscribers: Mutex<Vec<Subscriber>>,
     ever_enforced: watch::Sender<bool>,
+    /// Whether the API server's revision is lower than one that the Node watch saw earlier.
+    pub(crate) is_rolled_back: Arc<AtomicBool>,
 }
 
 #[derive(Debug, Default)]
@@ -107,6 +110,7 @@ impl NodeStore {
             state: Mutex::default(),
             subscribers: Mutex::default(),
             ever_enforced: watch::Sender::new(initial_mode == Mode::Enforce),
+            is_rolled_back: Arc::default(),
         }
     }
 

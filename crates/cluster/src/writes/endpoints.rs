@@ -28,7 +28,7 @@ use crate::connection::access::Access;
 use crate::connection::client::RETRY_AFTER_MAX;
 use crate::connection::fault::Fault;
 use crate::tasks::clock::sleep_until;
-use crate::tasks::context::Context;
+use crate::writes::context::MarkContext;
 use crate::writes::pods::machine::Outage;
 
 /// How long a running controller has to do the work itself. It needs about 0.1 s.
@@ -60,7 +60,8 @@ pub fn needed_permissions() -> Vec<Access> {
 /// The endpoint marker's task. It runs one pass at a time, so that two passes never each leave the
 /// endpoint that the other takes.
 struct EndpointMarker {
-    context: Arc<Context>,
+    context: Arc<MarkContext>,
+    seed: u64,
     jobs: BTreeMap<NodeUid, Job>,
 }
 
@@ -73,12 +74,13 @@ struct Job {
 }
 
 /// Returns the task.
-pub(crate) fn task(context: &Arc<Context>) -> impl Future<Output = ()> + use<> {
+pub(crate) fn task(context: &Arc<MarkContext>, seed: u64) -> impl Future<Output = ()> + use<> {
     let marker = EndpointMarker {
         context: Arc::clone(context),
+        seed,
         jobs: BTreeMap::new(),
     };
-    marker.run(context.endpoints.pod_passes.subscribe())
+    marker.run(context.pod_marks.endpoints.pod_passes.subscribe())
 }
 
 impl EndpointMarker {
@@ -92,7 +94,7 @@ impl EndpointMarker {
                 received = pod_passes.recv() => match received {
                     Ok(outage) => self.add(outage),
                     Err(broadcast::error::RecvError::Lagged(lost)) => {
-                        let overflow = &self.context.endpoints.overflow;
+                        let overflow = &self.context.pod_marks.endpoints.overflow;
                         overflow.fetch_add(lost, std::sync::atomic::Ordering::Relaxed);
                     }
                     Err(broadcast::error::RecvError::Closed) => return,
@@ -113,7 +115,7 @@ impl EndpointMarker {
             outage,
             due: now + CONTROLLER_GRACE,
             expires: now + TRIED_FOR,
-            backoff: Backoff::new(first, most, self.context.seed(11)),
+            backoff: Backoff::new(first, most, self.seed),
         };
         self.jobs.insert(job.outage.node.uid.clone(), job);
     }

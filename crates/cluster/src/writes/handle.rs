@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use swimlet_protocol::NodeName;
+use swimlet_protocol::{NodeName, lock};
 use swimlet_verdict::{Decision, Input, NodeRef, Notice, Policy, WriteOutcome};
 
 use super::pods::PodSelectors;
@@ -99,19 +99,19 @@ impl KubeClientHandle {
     /// Returns the selectors of the pods that wait for their Node.
     #[must_use]
     pub fn pod_selectors(&self) -> PodSelectors {
-        self.pod_selectors.borrow().clone()
+        lock(&self.pod_marks.selectors).clone()
     }
 
     /// Returns how many endpoints this aggregator has marked.
     #[must_use]
     pub fn endpoints_marked(&self) -> u64 {
-        self.endpoints.marked.load(Ordering::Relaxed)
+        self.pod_marks.endpoints.marked.load(Ordering::Relaxed)
     }
 
     /// Returns how often a Node did not fit into the endpoint marker's queue.
     #[must_use]
     pub fn endpoint_queue_drops(&self) -> u64 {
-        self.endpoints.overflow.load(Ordering::Relaxed)
+        self.pod_marks.endpoints.overflow.load(Ordering::Relaxed)
     }
 
     /// Records a notice as an Event on its Node, or on the leader Lease if it concerns the whole

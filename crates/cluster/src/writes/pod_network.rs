@@ -14,6 +14,7 @@ use swimlet_verdict::{NodeRef, NodeUid, ReadyStatus};
 
 use crate::tasks::context::Context;
 use crate::watches::store::Change;
+use crate::writes::events::EventSink;
 
 /// The type of the Node condition.
 pub const CONDITION: &str = "PodNetworkUnhealthy";
@@ -138,14 +139,17 @@ impl PodNetwork {
 }
 
 /// Returns the handle, and the task that watches the probe pods and writes the conditions.
-pub(crate) fn task(context: &Arc<Context>) -> (PodNetwork, impl Future<Output = ()> + use<>) {
+pub(crate) fn task(
+    context: &Arc<Context>,
+    events: EventSink,
+) -> (PodNetwork, impl Future<Output = ()> + use<>) {
     let handle = PodNetwork::default();
     let (subscriber, shared, context) = (handle.clone(), handle.clone(), Arc::clone(context));
     context.store.subscribe(move |it| subscriber.apply(it));
     let task = async move {
         tokio::join!(
             pods::watch(&context, &shared),
-            condition::reconcile(&context, &shared)
+            condition::reconcile(&context, &events, &shared)
         );
     };
     (handle, task)

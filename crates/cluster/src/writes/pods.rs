@@ -35,6 +35,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 pub use swimlet_verdict::WAITING_POD_DELAY;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 pub use self::machine::SPARED_FOR;
@@ -45,7 +46,7 @@ pub use crate::limits::{NODES_AT_ONCE, PODS_AT_ONCE};
 pub use crate::objects::node::WAIT_FOR_NODE_ANNOTATION;
 pub use crate::objects::pod_selectors::{PodSelectors, SelectorError, waits_for_node};
 use crate::tasks::clock::sleep_until;
-use crate::tasks::context::Context;
+use crate::writes::context::MarkContext;
 
 /// The former delay before pods were marked in the external regime.
 #[deprecated(note = "pods are marked at once in every regime")]
@@ -72,15 +73,18 @@ pub struct PodStats {
 }
 
 /// Runs the passes that are due.
-pub(crate) async fn run(context: Arc<Context>, stats: Arc<PodStats>) {
-    let mut backlog = context.backlog.subscribe();
+pub(crate) async fn run(
+    context: Arc<MarkContext>,
+    mut backlog: watch::Receiver<usize>,
+    stats: Arc<PodStats>,
+) {
     let mut authority = context.authority.clone();
     let mut modes = context.store.ever_enforced();
     let mut passes = JoinSet::new();
     loop {
         let nodes = *backlog.borrow_and_update();
         let leads = authority.leads();
-        let (due, wake) = context.ask_pod_marks(|marks, now| marks.due(now, leads, nodes));
+        let (due, wake) = context.query_pod_marks(|marks, now| marks.due(now, leads, nodes));
         for outage in due {
             passes.spawn(run_pass(Arc::clone(&context), Arc::clone(&stats), outage));
         }
@@ -100,7 +104,7 @@ pub(crate) async fn run(context: Arc<Context>, stats: Arc<PodStats>) {
 }
 
 /// Runs one pass, and reports its end to the machine, the endpoint marker, the counters and the log.
-async fn run_pass(context: Arc<Context>, stats: Arc<PodStats>, outage: Outage) {
+async fn run_pass(context: Arc<MarkContext>, stats: Arc<PodStats>, outage: Outage) {
     let result = Pass::of_aggregator(&context, &outage, &stats).run().await;
     let failed = |fault: Fault| PassEnd::Failed(fault.retry_after());
     let end = result.clone().unwrap_or_else(failed);
@@ -113,7 +117,8 @@ async fn run_pass(context: Arc<Context>, stats: Arc<PodStats>, outage: Outage) {
     };
     // One pod that cannot be marked must not keep the others in their Services.
     if end != PassEnd::Interrupted {
-        context.endpoints.after_pod_pass(&context.store, &outage);
+        let queue = &context.pod_marks.endpoints;
+        queue.after_pod_pass(&context.store, &outage);
     }
     counter.fetch_add(1, Ordering::Relaxed);
     let node = &outage.node;

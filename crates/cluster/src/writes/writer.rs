@@ -34,6 +34,7 @@ use self::schedule::{Ended, LOOK_EVERY};
 use crate::connection::fault::Fault;
 use crate::tasks::clock::sleep_until;
 use crate::tasks::context::Context;
+use crate::writes::context::MarkContext;
 pub use crate::writes::staleness::{overtaken, renewed};
 
 /// The counters of the condition writer.
@@ -72,6 +73,7 @@ pub struct WriterStats {
 /// The writer's task.
 struct Writer {
     context: Arc<Context>,
+    marking: Arc<MarkContext>,
     queue: Arc<Queue>,
     attempts: JoinSet<Finished>,
 }
@@ -86,12 +88,14 @@ struct Finished {
 /// attempts; a patch that was already sent is guarded by its resourceVersion.
 pub(crate) fn task(
     context: &Arc<Context>,
+    marking: &Arc<MarkContext>,
     stats: &Arc<WriterStats>,
     deadlines: Deadlines,
 ) -> (Arc<Queue>, impl Future<Output = ()> + use<>) {
     let queue = Arc::new(Queue::new(stats, context.seed(2), deadlines));
     let writer = Writer {
         context: Arc::clone(context),
+        marking: Arc::clone(marking),
         queue: Arc::clone(&queue),
         attempts: JoinSet::new(),
     };
@@ -135,9 +139,9 @@ impl Writer {
             (due, schedule.rests_until(), schedule.len())
         };
         for begun in due.begin {
-            let context = Arc::clone(&self.context);
+            let marking = Arc::clone(&self.marking);
             self.attempts.spawn(async move {
-                let result = attempt(&context, &begun, clock).await;
+                let result = attempt(&marking, &begun, clock).await;
                 Finished {
                     decision: begun.decision,
                     result,

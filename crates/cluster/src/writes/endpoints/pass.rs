@@ -17,7 +17,7 @@ use super::rules::{Action, MANAGED_BY_THE_CONTROLLER, Service, Slice};
 use crate::FIELD_MANAGER;
 use crate::connection::fault::{self, Fault};
 use crate::limits::ENDPOINT_REQUESTS_AT_ONCE;
-use crate::tasks::context::Context;
+use crate::writes::context::MarkContext;
 use crate::writes::pods::machine::{NODE_READ_AGE_MAX, Outage};
 use crate::writes::pods::{PodStats, mark};
 
@@ -42,7 +42,7 @@ pub(super) enum PassResult {
 
 /// One pass over the endpoints of one Node.
 pub(super) struct Pass<'a> {
-    pub(super) context: &'a Context,
+    pub(super) context: &'a MarkContext,
     pub(super) outage: &'a Outage,
 }
 
@@ -98,12 +98,12 @@ struct PodCondition {
 }
 
 /// Returns whether this aggregator may patch the Node's endpoints right now.
-pub(super) fn may_mark(context: &Context, outage: &Outage) -> bool {
-    context.ask_pod_marks(|marks, now| marks.may_mark_endpoints(now, outage))
+pub(super) fn may_mark(context: &MarkContext, outage: &Outage) -> bool {
+    context.query_pod_marks(|marks, now| marks.may_mark_endpoints(now, outage))
 }
 
 /// Returns whether a Node of this name exists, is not Unknown, and its pods are not being marked.
-fn is_up(context: &Context, name: &str) -> bool {
+fn is_up(context: &MarkContext, name: &str) -> bool {
     let node = name.parse().ok().and_then(|name| context.store.find(&name));
     node.is_some_and(|node| context.pod_marks.lock().outage(&node).is_none())
 }
@@ -251,7 +251,7 @@ impl Pass<'_> {
                 Action::Mark { .. } if !may_write() => return Ok(PassResult::Repeat),
                 Action::Mark { patch, endpoints } => {
                     self.patch(namespace, slice, &patch).await?;
-                    let marked = &self.context.endpoints.marked;
+                    let marked = &self.context.pod_marks.endpoints.marked;
                     marked.fetch_add(endpoints as u64, Ordering::Relaxed);
                     tracing::info!(%node, namespace, service, endpoints, "marked endpoints not ready");
                 }
@@ -292,7 +292,7 @@ impl Pass<'_> {
         request: Result<http::Request<Vec<u8>>, impl ToString>,
     ) -> Result<T, Fault> {
         let request = request.map_err(|error| Fault::Unusable(error.to_string()))?;
-        fault::timed(CALL_TIMEOUT, self.context.clients.main.request(request)).await
+        fault::timed(CALL_TIMEOUT, self.context.client.request(request)).await
     }
 }
 

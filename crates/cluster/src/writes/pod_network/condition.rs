@@ -15,7 +15,7 @@ use super::{CONDITION, PodNetwork, Problem};
 use crate::Mode;
 use crate::connection::fault::Fault;
 use crate::tasks::context::Context;
-use crate::writes::events::EventContent;
+use crate::writes::events::{EventContent, EventSink};
 use crate::writes::node_condition;
 
 const PASS_INTERVAL: Duration = Duration::from_millis(500);
@@ -33,7 +33,7 @@ struct Update {
 }
 
 /// Keeps the conditions equal to the problems of `shared`. Never returns.
-pub(super) async fn reconcile(context: &Context, shared: &PodNetwork) {
+pub(super) async fn reconcile(context: &Context, events: &EventSink, shared: &PodNetwork) {
     let mut observed = BTreeMap::new();
     loop {
         sleep(PASS_INTERVAL).await;
@@ -49,14 +49,14 @@ pub(super) async fn reconcile(context: &Context, shared: &PodNetwork) {
                 };
                 if reported.get(&name) != Some(&problem.reason) {
                     let note = EventContent::pod_network(Some(&problem.message), Mode::Observe);
-                    context.events.node_info(&update.node, note);
+                    events.node_info(&update.node, note);
                 }
                 observed.insert(name, problem.reason);
             } else if context.authority.may_act()
                 && context.store.hold(&name).is_none()
                 && *context.backlog.borrow() == 0
             {
-                sleep(write(context, shared, update).await).await;
+                sleep(write(context, events, shared, update).await).await;
             }
         }
     }
@@ -82,7 +82,12 @@ fn update(shared: &PodNetwork, name: &NodeName) -> Option<Update> {
 }
 
 /// Returns the delay before the next write.
-async fn write(context: &Context, shared: &PodNetwork, update: Update) -> Duration {
+async fn write(
+    context: &Context,
+    events: &EventSink,
+    shared: &PodNetwork,
+    update: Update,
+) -> Duration {
     let node = update.node.name.as_str();
     if let Err(error) = patch(context, &update).await {
         tracing::warn!(node, %error, "cannot update the {CONDITION} condition; retrying");
@@ -95,7 +100,7 @@ async fn write(context: &Context, shared: &PodNetwork, update: Update) -> Durati
     tracing::info!(node, reason, "set the Node condition {CONDITION}={status}");
     let message = update.problem.as_ref().map(|it| it.message.as_str());
     let note = EventContent::pod_network(message, Mode::Enforce);
-    context.events.node_info(&update.node, note);
+    events.node_info(&update.node, note);
     WRITE_INTERVAL
 }
 

@@ -12,6 +12,7 @@ use kube::api::{Api, ListParams, Patch, PatchParams, VersionMatch};
 use kube::{Client, Resource, ResourceExt};
 use serde::Deserialize;
 use serde_json::json;
+use swimlet_protocol::lock;
 use tokio::time::Instant;
 
 use super::machine::{Check, NODE_READ_AGE_MAX, Outage, PassEnd};
@@ -20,7 +21,7 @@ use crate::FIELD_MANAGER;
 use crate::connection::fault::{self, Fault};
 use crate::objects::lease::{self, NODE_LEASE_NAMESPACE};
 use crate::objects::node::{NodeView, slim_metadata};
-use crate::tasks::context::Context;
+use crate::writes::context::MarkContext;
 use crate::writes::events::EventContent;
 use crate::writes::staleness::renewed;
 
@@ -35,7 +36,7 @@ pub(crate) struct Pass<'a> {
     pub(super) outage: &'a Outage,
     pub(super) stats: &'a PodStats,
     /// The aggregator that runs the pass; `None` for an operator, whom no pause or hold stops.
-    pub(super) aggregator: Option<&'a Context>,
+    pub(super) aggregator: Option<&'a MarkContext>,
     /// [`NODE_READ_AGE_MAX`], except in tests.
     pub(super) node_read_age_max: Duration,
 }
@@ -115,12 +116,12 @@ pub(super) async fn ready_pods(
 
 impl<'a> Pass<'a> {
     pub(crate) fn of_aggregator(
-        context: &'a Context,
+        context: &'a MarkContext,
         outage: &'a Outage,
         stats: &'a PodStats,
     ) -> Self {
         Self {
-            client: &context.clients.main,
+            client: &context.client,
             outage,
             stats,
             aggregator: Some(context),
@@ -148,14 +149,14 @@ impl<'a> Pass<'a> {
 
     fn may_write(&self) -> bool {
         self.aggregator.is_none_or(|context| {
-            context.ask_pod_marks(|marks, now| marks.may_mark(now, self.outage))
+            context.query_pod_marks(|marks, now| marks.may_mark(now, self.outage))
         })
     }
 
     /// Returns whether the pod is left for the pass that follows the Node's mark.
     fn waits(&self, pod: &PodView) -> bool {
-        let waits = |aggregator: &Context| {
-            let selectors = aggregator.pod_selectors.borrow();
+        let waits = |aggregator: &MarkContext| {
+            let selectors = lock(&aggregator.pod_marks.selectors);
             selectors.waits(pod.labels(), pod.annotations())
         };
         self.outage.is_pods_only() && self.aggregator.is_some_and(waits)
@@ -209,7 +210,7 @@ impl<'a> Pass<'a> {
             Err(fault) => return Err(fault),
         };
         if let Some(context) = self.aggregator
-            && context.ask_pod_marks(|marks, now| marks.allows_slow_read(now, self.outage))
+            && context.query_pod_marks(|marks, now| marks.allows_slow_read(now, self.outage))
         {
             // Any time beyond the timeout was a freeze of this process.
             began += began.elapsed().min(CALL_TIMEOUT);
@@ -218,11 +219,11 @@ impl<'a> Pass<'a> {
     }
 
     async fn is_confirmed_by(&self, view: &NodeView) -> Result<bool, Fault> {
-        let Some(Context { store, config, .. }) = self.aggregator else {
+        let Some(MarkContext { store, cluster, .. }) = self.aggregator else {
             return Ok(outage_of(view).as_ref() == Some(self.outage));
         };
         let mode = store.mode_of(store.resolve(view.labels()).as_ref());
-        let live = view.seen(&config.cluster);
+        let live = view.seen(cluster);
         let decision = match live.map_or(Check::Failed, |live| self.outage.check(&live, mode)) {
             Check::ReadLease(decision) => decision,
             check => return Ok(check == Check::Passed),

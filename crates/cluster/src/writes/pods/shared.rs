@@ -6,16 +6,21 @@ use swimlet_protocol::{Moment, lock};
 use swimlet_verdict::{NodeRef, Verdict};
 use tokio::sync::Notify;
 
-use super::machine::{Now, PodMarks, SPARED_FOR};
+use super::machine::{PodMarks, SPARED_FOR};
+use crate::objects::pod_selectors::PodSelectors;
 use crate::tasks::clock::Clock;
-use crate::tasks::context::Context;
 use crate::watches::store::{Change, NodeStore};
+use crate::writes::endpoint_queue::EndpointQueue;
 
+/// What the pod marker shares with the writer, the endpoint marker and the handle.
 pub(crate) struct SharedMarks {
     /// Its holder may lock the Node store, but not the reverse.
     marks: Mutex<PodMarks>,
     pub(super) changed: Notify,
-    pub(super) clock: Clock,
+    pub(crate) clock: Clock,
+    /// Selects the pods that wait for their Node. Set before the tasks run.
+    pub(crate) selectors: Mutex<PodSelectors>,
+    pub(crate) endpoints: EndpointQueue,
 }
 
 impl SharedMarks {
@@ -25,6 +30,8 @@ impl SharedMarks {
             marks: Mutex::new(PodMarks::new(seed)),
             changed: Notify::new(),
             clock: Clock::new(),
+            selectors: Mutex::default(),
+            endpoints: EndpointQueue::default(),
         });
         let subscriber = Arc::clone(&shared);
         store.subscribe(move |change| {
@@ -55,18 +62,5 @@ impl SharedMarks {
                 "the node's agent answers again; waiting for its kubelet before marking more pods",
             );
         }
-    }
-}
-
-impl Context {
-    /// Queries the machine with the current time and permissions.
-    pub(crate) fn ask_pod_marks<T>(&self, query: impl FnOnce(&mut PodMarks, Now) -> T) -> T {
-        let mut marks = self.pod_marks.lock();
-        let now = Now {
-            moment: self.pod_marks.clock.now(),
-            may_act: self.authority.may_act(),
-            mode_of: &|node| self.store.mode(node),
-        };
-        query(&mut marks, now)
     }
 }

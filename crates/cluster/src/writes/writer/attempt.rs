@@ -17,8 +17,8 @@ use crate::objects::lease::{self, NODE_LEASE_NAMESPACE};
 use crate::objects::node::{NodeView, micros};
 use crate::objects::policy::Labels;
 use crate::tasks::clock::Clock;
-use crate::tasks::context::Context;
 use crate::watches::list_watch::Watched;
+use crate::writes::context::MarkContext;
 use crate::writes::events::EventContent;
 use crate::writes::node_condition;
 
@@ -26,14 +26,14 @@ use crate::writes::node_condition;
 ///
 /// `Ok(Failed)` means that this aggregator may not write now; a fault means that a call failed.
 pub(super) async fn attempt(
-    context: &Context,
+    context: &MarkContext,
     begun: &Begun,
     clock: Clock,
 ) -> Result<WriteOutcome, Fault> {
     let (node, deadlines) = (&begun.decision.node, begun.deadlines);
     let name = node.name.as_str();
-    let nodes: Api<NodeView> = Api::all(context.clients.main.clone());
-    let leases: Api<Lease> = Api::namespaced(context.clients.main.clone(), NODE_LEASE_NAMESPACE);
+    let nodes: Api<NodeView> = Api::all(context.client.clone());
+    let leases: Api<Lease> = Api::namespaced(context.client.clone(), NODE_LEASE_NAMESPACE);
     let mut labels = Labels::new();
     let now = || Now {
         moment: clock.now(),
@@ -79,9 +79,9 @@ pub(super) async fn attempt(
 }
 
 /// Returns the Node as the judge sees it, and its resourceVersion.
-fn summarize(context: &Context, view: &NodeView) -> Result<(NodeSeen, Option<String>), Fault> {
+fn summarize(context: &MarkContext, view: &NodeView) -> Result<(NodeSeen, Option<String>), Fault> {
     let seen = view
-        .seen(&context.config.cluster)
+        .seen(&context.cluster)
         .map_err(|error| Fault::Unusable(error.to_string()))?;
     let version = Some(view.resource_version().to_owned()).filter(|version| !version.is_empty());
     Ok((seen, version))
@@ -120,7 +120,7 @@ fn stored(view: &NodeView) -> Option<Stored<'_>> {
 }
 
 /// Logs a write, records its Event and passes the Node to the pod marker.
-fn record_outcome(context: &Context, begun: &Begun, end: &End) {
+fn record_outcome(context: &MarkContext, begun: &Begun, end: &End) {
     let (node, episode) = (&begun.decision.node, begun.decision.episode);
     let name = node.name.as_str();
     match end {
@@ -164,7 +164,7 @@ fn record_outcome(context: &Context, begun: &Begun, end: &End) {
 }
 
 /// Like [`record_outcome`], for a decision whose Node must wait.
-fn record_pods_only(context: &Context, begun: &Begun, mode: Mode) {
+fn record_pods_only(context: &MarkContext, begun: &Begun, mode: Mode) {
     let decision = &begun.decision;
     let (node, episode) = (decision.node.name.as_str(), decision.episode);
     let left = decision.node_mark_in.unwrap_or_default().as_secs_f64();
