@@ -3,6 +3,5 @@
 pub mod access;
 pub mod client;
 pub mod fault;
-mod handle;
 pub mod health;
 pub mod kubeconfig;

@@ -7,7 +7,6 @@
 //! clock and sending a write. The write's resourceVersion precondition covers that case.
 
 pub(crate) mod authority;
-mod handle;
 mod pause;
 mod standalone;
 pub mod state;

@@ -6,7 +6,6 @@
 mod backlog;
 mod failure_log;
 mod gate;
-mod handle;
 mod node;
 mod pod;
 mod requester;

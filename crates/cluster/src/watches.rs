@@ -1,6 +1,5 @@
 //! What an aggregator reads: watches, the Node cache and live reads of Leases.
 
-mod handle;
 pub mod installation;
 pub mod leases;
 pub(crate) mod list_watch;

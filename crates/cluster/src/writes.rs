@@ -6,7 +6,6 @@ pub mod endpoints;
 pub mod events;
 #[cfg(test)]
 mod fixtures;
-mod handle;
 pub(crate) mod node_condition;
 pub mod pod_network;
 pub mod pods;

@@ -1,45 +1,54 @@
-//! The interface between the Kubernetes client tasks and the rest of the process. Each part of the crate
-//! adds its methods in its own `handle.rs`.
+//! The interface between the Kubernetes client tasks and the rest of the process.
 
+use std::collections::HashMap;
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use swimlet_verdict::{ApiHealth, WatchHealth};
+use swimlet_protocol::{NodeName, lock};
+use swimlet_verdict::{
+    ApiHealth, Decision, HeartbeatRequest, Input, LeaseRead, Mode, NodeRef, Notice, Policy,
+    WatchHealth, WriteOutcome,
+};
 use tokio::sync::watch;
 
 use crate::connection::access::Access;
 use crate::connection::client::{ClientStats, Generation};
-use crate::election::{Candidacy, ElectionStats, ElectionStatus};
-use crate::heartbeats::{RequestQueue, Router};
-use crate::objects::pools::Summaries;
+use crate::connection::fault::Fault;
+use crate::election::{Candidacy, ElectionStats, ElectionStatus, Leadership};
+use crate::heartbeats::{HeartbeatStats, RequestQueue, Router};
+use crate::objects::policy::PolicyResolver;
+use crate::objects::pools::{PoolSummary, Summaries};
 use crate::watches::leases::{LeaseReadQueue, LeaseStats};
 use crate::watches::nodes::WatchStats;
 use crate::watches::regime::RegimeReport;
 use crate::watches::store::NodeStore;
 use crate::writes::events::{EventStats, NoticeRecorder};
-use crate::writes::pods::PodStats;
 use crate::writes::pods::shared::SharedMarks;
+use crate::writes::pods::{PodSelectors, PodStats};
+use crate::writes::writer::schedule::Submission;
 use crate::writes::writer::{Queue, WriterStats};
 
 /// A handle through which the rest of the process uses the Kubernetes client tasks. Cheap to clone.
 #[derive(Clone)]
 pub struct KubeClientHandle {
-    pub(crate) decisions: Arc<Queue>,
-    pub(crate) store: Arc<NodeStore>,
-    pub(crate) pod_marks: Arc<SharedMarks>,
-    pub(crate) connections: Generation,
-    pub(crate) lease_reads: LeaseReadQueue,
-    pub(crate) requests: RequestQueue,
-    pub(crate) router: Router,
-    pub(crate) recorder: NoticeRecorder,
-    pub(crate) candidacy: watch::Sender<Candidacy>,
-    pub(crate) election: ElectionStatus,
-    pub(crate) api: watch::Receiver<Option<ApiHealth>>,
-    pub(crate) watch: watch::Receiver<WatchHealth>,
-    pub(crate) access: watch::Receiver<Option<Arc<[Access]>>>,
-    pub(crate) regime: watch::Receiver<Arc<RegimeReport>>,
-    pub(crate) pools: watch::Receiver<Summaries>,
-    pub(crate) stats: KubeClientStats,
+    pub(super) decisions: Arc<Queue>,
+    pub(super) store: Arc<NodeStore>,
+    pub(super) pod_marks: Arc<SharedMarks>,
+    pub(super) connections: Generation,
+    pub(super) lease_reads: LeaseReadQueue,
+    pub(super) requests: RequestQueue,
+    pub(super) router: Router,
+    pub(super) recorder: NoticeRecorder,
+    pub(super) candidacy: watch::Sender<Candidacy>,
+    pub(super) election: ElectionStatus,
+    pub(super) api: watch::Receiver<Option<ApiHealth>>,
+    pub(super) watch: watch::Receiver<WatchHealth>,
+    pub(super) access: watch::Receiver<Option<Arc<[Access]>>>,
+    pub(super) regime: watch::Receiver<Arc<RegimeReport>>,
+    pub(super) pools: watch::Receiver<Summaries>,
+    pub(super) stats: KubeClientStats,
 }
 
 /// The counters of all Kubernetes client tasks.
@@ -98,6 +107,315 @@ impl KubeClientHandle {
     #[must_use]
     pub fn stats(&self) -> &KubeClientStats {
         &self.stats
+    }
+}
+
+/// The API server.
+impl KubeClientHandle {
+    /// Leaves the API server that may have failed with this control-plane node. Watches resume and
+    /// reads are repeated on new connections, and a write that gets no response fails early.
+    pub fn leave_api_server(&self, host: &NodeName) {
+        tracing::info!(node = %host, "a control-plane node is silent; replacing API connections");
+        self.connections.server_lost();
+        self.candidacy
+            .send_modify(|candidacy| candidacy.servers_lost += 1);
+    }
+
+    /// Returns whether the API server's revision is lower than one that this process saw earlier, as
+    /// after a restore of etcd without a revision bump.
+    #[must_use]
+    pub fn is_rolled_back(&self) -> bool {
+        self.store.is_rolled_back.load(Ordering::Relaxed) || *self.election.is_rolled_back.borrow()
+    }
+}
+
+/// The election.
+impl KubeClientHandle {
+    /// Releases the Lease if we hold it, and gives the other candidates time to take it.
+    pub fn step_down(&self) {
+        self.candidacy
+            .send_modify(|candidacy| candidacy.step_downs += 1);
+    }
+
+    /// Sets whether to run for leader. A leader that stops running releases the Lease.
+    pub fn stand(&self, is_candidate: bool) {
+        self.candidacy.send_if_modified(|candidacy| {
+            std::mem::replace(&mut candidacy.is_candidate, is_candidate) != is_candidate
+        });
+    }
+
+    /// Names the aggregators whose hosts a quorum finds silent; see
+    /// [`Election::suspect`](crate::election::Election::suspect).
+    pub fn suspect(&self, aggregators: Vec<String>) {
+        self.candidacy
+            .send_modify(|candidacy| candidacy.suspects = aggregators);
+    }
+
+    /// Returns the current leadership, which expires by the clock.
+    #[must_use]
+    pub fn leadership(&self) -> Leadership {
+        *self.election.leadership.borrow()
+    }
+
+    /// Returns the reason for the pause, if marking is paused.
+    #[must_use]
+    pub fn pause(&self) -> Option<Arc<str>> {
+        self.election.pause.borrow().clone()
+    }
+
+    /// Returns the Lease holder as of the last read; empty after a release.
+    #[must_use]
+    pub fn holder(&self) -> Option<Arc<str>> {
+        self.election.holder.borrow().clone()
+    }
+
+    /// Returns the election's latest failed request; `None` if a candidate has written the Lease since.
+    #[must_use]
+    pub fn election_error(&self) -> Option<String> {
+        self.election.error.borrow().clone()
+    }
+}
+
+/// Nodes, policies and Leases.
+impl KubeClientHandle {
+    /// Replaces the policy resolver, and resolves every Node again before it returns. Call it
+    /// before [`KubeClient::run`](crate::KubeClient::run) if no Node may ever be handled without its policy.
+    pub fn set_policy_resolver(&self, resolver: PolicyResolver) {
+        self.store.set_resolver(resolver);
+    }
+
+    /// Returns a Node's policy; `None` if the installation's mode and profile apply.
+    #[must_use]
+    pub fn policy(&self, node: &NodeRef) -> Option<Policy> {
+        self.store.policy(node)
+    }
+
+    /// Returns the Nodes whose policy changed since the last call on any handle. A Node may appear
+    /// here before its first [`Input::Node`], so read its policy after that input too.
+    #[must_use]
+    pub fn take_policy_changes(&self) -> Vec<NodeRef> {
+        self.store.take_policy_changes()
+    }
+
+    /// Returns the node counts of every `NodeLivenessPolicy`, sorted by name.
+    #[must_use]
+    pub fn pools(&self) -> Arc<[PoolSummary]> {
+        self.pools.borrow().clone().unwrap_or_default()
+    }
+
+    /// Returns the mode of the Node with this name: its policy's, or else the aggregator's.
+    #[must_use]
+    pub fn mode(&self, node: &NodeName) -> Mode {
+        self.store.mode(node)
+    }
+
+    /// Returns the current mode of the Nodes that no `NodeLivenessPolicy` selects.
+    #[must_use]
+    pub fn default_mode(&self) -> Mode {
+        self.store.default_mode()
+    }
+
+    /// Returns whether [the ConfigMap](crate::KubeClient::follow_mode) has turned enforce mode off.
+    #[must_use]
+    pub fn is_mode_lowered(&self) -> bool {
+        self.store.is_mode_lowered()
+    }
+
+    /// Returns the Node that has this name now.
+    #[must_use]
+    pub fn find_node(&self, name: &NodeName) -> Option<NodeRef> {
+        self.store.find(name)
+    }
+
+    /// Returns a Node's boot ID, which is empty if it reports none; `None` if the Node does not exist.
+    #[must_use]
+    pub fn boot_id(&self, node: &NodeRef) -> Option<String> {
+        self.store.boot_id(node)
+    }
+
+    /// Returns whether the Node has a control-plane label.
+    #[must_use]
+    pub fn is_control_plane(&self, node: &NodeRef) -> bool {
+        self.store.has_control_plane_label(node)
+    }
+
+    /// Returns whether any Node has a control-plane label. This visits every Node.
+    #[must_use]
+    pub fn has_control_plane_node(&self) -> bool {
+        self.store.has_control_plane_node()
+    }
+
+    /// Returns every IP address in a Node's status, and how many Nodes list it.
+    #[must_use]
+    pub fn node_addresses(&self) -> HashMap<IpAddr, usize> {
+        self.store.addresses()
+    }
+
+    /// Requests a live read of a node's Lease. The result arrives as an [`Input::Lease`] within
+    /// 3 s.
+    ///
+    /// # Errors
+    /// If [too many](crate::watches::leases::LEASE_READS_MAX) reads are pending; the error is the input to
+    /// pass to the judge.
+    pub fn read_lease(&self, node: NodeRef) -> Result<(), Box<Input>> {
+        self.lease_reads.push(node).map_err(|node| {
+            Box::new(Input::Lease {
+                node,
+                read: LeaseRead::Failed,
+            })
+        })
+    }
+
+    /// Returns a channel with the detected heartbeat configuration. Followers update it too. It
+    /// stays open while the tasks run.
+    #[must_use]
+    pub fn regime(&self) -> watch::Receiver<Arc<RegimeReport>> {
+        self.regime.clone()
+    }
+}
+
+/// Heartbeat requests.
+impl KubeClientHandle {
+    /// Queues a heartbeat request. Success shows as an [`Input::AgentPod`]; a failure arrives as an
+    /// [`Input::RequestFailed`] within 3 s.
+    ///
+    /// # Errors
+    /// If requests to the node are off or [too many](crate::heartbeats::QUEUED_MAX) are queued; the error is
+    /// the input to pass to the judge.
+    pub fn request_heartbeat(&self, request: HeartbeatRequest) -> Result<(), Box<Input>> {
+        let queued = self.requests.push(request);
+        queued.map_err(|node| Box::new(Input::RequestFailed(node)))
+    }
+
+    /// Returns whether heartbeat requests wait for earlier ones to end.
+    #[must_use]
+    pub fn has_request_backlog(&self) -> bool {
+        !self.requests.is_empty()
+    }
+
+    /// Returns the routes of heartbeat requests, and the sender of those through Nodes.
+    #[must_use]
+    pub const fn router(&self) -> &Router {
+        &self.router
+    }
+
+    /// Returns the counters of the agent pod watch and the heartbeat request queue.
+    #[must_use]
+    pub fn heartbeat_stats(&self) -> &HeartbeatStats {
+        &self.requests.stats
+    }
+}
+
+/// Marking Nodes, pods and endpoints, and recording Events.
+impl KubeClientHandle {
+    /// Like [`Self::submit`], for a decision that counts as made under the Node's current policy.
+    ///
+    /// # Errors
+    /// As for [`Self::submit`].
+    #[deprecated(note = "use `submit` with `Submission::of`, which keeps the decision's policy")]
+    pub fn decide(&self, decision: Decision) -> Result<(), Box<Input>> {
+        let policy = self.policy(&decision.node);
+        self.submit(Submission::new(decision, policy))
+    }
+
+    /// Like [`Self::submit`], for a decision that was made under `policy`.
+    ///
+    /// # Errors
+    /// As for [`Self::submit`].
+    #[deprecated(note = "use `submit` with `Submission::of` or `Submission::new`")]
+    pub fn decide_with_policy(
+        &self,
+        decision: Decision,
+        policy: Option<Policy>,
+    ) -> Result<(), Box<Input>> {
+        self.submit(Submission::new(decision, policy))
+    }
+
+    /// Submits a decision to the writer; the newest per Node wins. A decision that does not mark
+    /// the node withdraws an older one at once, even during its attempt, unless the patch was
+    /// already sent. An `Alive` verdict also stops the marking of the Node's pods.
+    ///
+    /// If the Node's policy is not the submission's when its patch is due, the outcome is
+    /// [`WriteOutcome::Superseded`].
+    ///
+    /// # Errors
+    /// If the queue already holds the maximum number of Nodes; the error is the input to pass to
+    /// the judge.
+    pub fn submit(&self, submission: Submission) -> Result<(), Box<Input>> {
+        let node = submission.decision.node.clone();
+        let verdict = submission.decision.verdict;
+        let queued = self.decisions.put(submission);
+        // After the withdrawal, so that an attempt in progress cannot start the marking again.
+        self.pod_marks.decided(&node, verdict);
+        queued.map_err(|decision| {
+            Box::new(Input::Written {
+                node: decision.node,
+                episode: decision.episode,
+                outcome: WriteOutcome::Failed,
+            })
+        })
+    }
+
+    /// Calls `is_unreachable` for each Node that another writer set to `Ready=Unknown` and that may
+    /// have Ready pods. Its pods are marked only while the latest answer is `true`, so call this
+    /// regularly.
+    pub fn confirm_unreachable(&self, is_unreachable: impl FnMut(&NodeRef) -> bool) {
+        let mut nodes = self.pod_marks.lock().awaiting_verdict();
+        nodes.retain(is_unreachable);
+        (self.pod_marks).update(|marks, now| marks.confirm_unreachable(now, &nodes));
+    }
+
+    /// Calls `is_current` for each Node with a decision to mark only its pods. A `false` ends the
+    /// marking, and it stops 3 s after the last `true`, so call this regularly.
+    pub fn confirm_pod_marks(&self, mut is_current: impl FnMut(&NodeRef) -> bool) {
+        // The callback runs without the lock.
+        let nodes = self.pod_marks.lock().decisions();
+        for node in nodes {
+            let is_current = is_current(&node);
+            (self.pod_marks).update(|marks, now| marks.confirm_decision(now, &node, is_current));
+        }
+    }
+
+    /// Returns the failed Nodes whose pods are still Ready; `None` unless this aggregator leads,
+    /// because only the leader lists pods.
+    #[must_use]
+    pub fn pods_pending(&self) -> Option<Vec<NodeRef>> {
+        let leads = self.leadership().leads();
+        leads.then(|| self.pod_marks.lock().pending())
+    }
+
+    /// Returns the failed nodes that this aggregator could not mark, each with its latest fault,
+    /// newest first. Empty unless it leads.
+    #[must_use]
+    pub fn failed_marks(&self) -> Vec<(NodeName, Fault)> {
+        if !self.leadership().leads() {
+            return Vec::new();
+        }
+        self.decisions.failures().list()
+    }
+
+    /// Returns the selectors of the pods that wait for their Node.
+    #[must_use]
+    pub fn pod_selectors(&self) -> PodSelectors {
+        lock(&self.pod_marks.selectors).clone()
+    }
+
+    /// Returns how many endpoints this aggregator has marked.
+    #[must_use]
+    pub fn endpoints_marked(&self) -> u64 {
+        self.pod_marks.endpoints.marked.load(Ordering::Relaxed)
+    }
+
+    /// Returns how often a Node did not fit into the endpoint marker's queue.
+    #[must_use]
+    pub fn endpoint_queue_drops(&self) -> u64 {
+        self.pod_marks.endpoints.overflow.load(Ordering::Relaxed)
+    }
+
+    /// Records a notice as an Event on its Node, or on the leader Lease if it concerns the whole
+    /// cluster. Events are deduplicated and rate-limited; this never blocks.
+    pub fn notice(&self, notice: &Notice) {
+        self.recorder.record(notice);
     }
 }
 
