@@ -93,5 +93,10 @@ const FLAPS_WITHIN: Duration = Duration::from_secs(900);
 /// The maximum number of stored flaps. The oldest is dropped first.
 const FLAPS_KEPT: usize = 64;
 
+/// Returns whether a heartbeat gap is safely below the grace period.
+fn is_below(gap: Duration, grace: Duration) -> bool {
+    gap <= grace / 100 * GRACE_PERCENT
+}
+
 #[cfg(test)]
 mod tests;

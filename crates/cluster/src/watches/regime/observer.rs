@@ -11,10 +11,9 @@ use swimlet_verdict::{NodeRef, NodeSeen};
 
 use super::controller::Controller;
 use super::kubelet::{Kubelet, Look, ReadyChange};
-use super::report::is_below;
 use super::{
     FLAPS_KEPT, FLAPS_WITHIN, FOLLOW_UPS_MAX, INITIAL_DELAY, LOOK_INTERVAL, LOOKS_BURST,
-    RESAMPLE_AFTER, RESAMPLE_FLAPPED_AFTER, TICK,
+    RESAMPLE_AFTER, RESAMPLE_FLAPPED_AFTER, TICK, is_below,
 };
 use crate::limits::NODES_MAX;
 

@@ -15,7 +15,7 @@ use super::kubelet::{Kubelet, longest_gap};
 use super::observer::{Flap, Observer};
 use super::{
     FLAG_SETTLES_WITHIN, FLAGS_ARE_CURRENT, FLAPS_MIN, GRACE_DEFAULT_MAX, GRACE_DEFAULT_MIN,
-    GRACE_PERCENT, RECHECK_ABSENT_AFTER, REPORT_FREQUENCY, SAMPLES_MIN,
+    RECHECK_ABSENT_AFTER, REPORT_FREQUENCY, SAMPLES_MIN, is_below,
 };
 
 /// `nodeLeaseDurationSeconds` for which the report estimates the writes of slow Leases.
@@ -487,11 +487,6 @@ fn shares(sampled: &[(&Kubelet, Option<Duration>)]) -> Vec<LeaseShare> {
         }
     }
     shares.into_values().collect()
-}
-
-/// Returns whether a heartbeat gap is safely below the grace period.
-pub(super) fn is_below(gap: Duration, grace: Duration) -> bool {
-    gap <= grace / 100 * GRACE_PERCENT
 }
 
 /// Returns whether a grace period safely covers the heartbeats of a kubelet that has default status
