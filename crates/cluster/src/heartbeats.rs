@@ -16,8 +16,6 @@ mod watch;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use kube::core::Request;
-
 use self::gate::Gate;
 pub use self::gate::{HeartbeatRequests, HeartbeatRequestsError};
 pub(crate) use self::gate::{Routing, Setting};
@@ -57,12 +55,8 @@ pub(crate) fn task(
     setting: tokio::sync::watch::Receiver<Setting>,
 ) -> (RequestQueue, Router, impl Future<Output = ()> + use<>) {
     let namespace = &context.config.election.namespace;
-    let pods = Collection {
-        client: context.clients.heartbeats.clone(),
-        requests: Request::new(format!("/api/v1/namespaces/{namespace}/pods")),
-        selector: Some(AGENTS),
-        name: None,
-    };
+    let path = format!("/api/v1/namespaces/{namespace}/pods");
+    let pods = Collection::new(&context.clients.heartbeats, &path, Some(AGENTS));
     let store = Arc::clone(&context.store);
     let gate = Gate { setting, store };
     let stats = Arc::<HeartbeatStats>::default();

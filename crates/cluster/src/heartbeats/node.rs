@@ -149,10 +149,7 @@ async fn send(context: &Context, gate: &Gate, node: &NodeRef) -> Result<(), Fail
     }
     let mut patch = node_request_patch(view.kubelet_version());
     patch["metadata"] = json!({ "uid": node.uid.as_str(), "resourceVersion": version });
-    let params = PatchParams {
-        field_manager: Some(NODE_FIELD_MANAGER.to_owned()),
-        ..PatchParams::default()
-    };
+    let params = PatchParams::apply(NODE_FIELD_MANAGER);
     let patch = Patch::Merge(patch);
     let patched = fault::timed(CALL_TIMEOUT, nodes.patch_status(name, &params, &patch)).await?;
     patched.has_request().then_some(()).ok_or(Failure::Undone)

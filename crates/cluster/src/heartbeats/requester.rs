@@ -228,10 +228,7 @@ impl Patcher {
         let target = self.cache.borrow().newest(&request.node).cloned();
         let target = target.filter(|target| target.pod.uid == request.pod);
         let target = target.ok_or(Failure::PodGone)?;
-        let params = PatchParams {
-            field_manager: Some(FIELD_MANAGER.to_owned()),
-            ..PatchParams::default()
-        };
+        let params = PatchParams::apply(FIELD_MANAGER);
         // kube's own JSON patch type needs another dependency; only the media type differs.
         let body = Patch::Merge(target.toleration.patch(&request.pod, request.generation));
         let patch = self.pods.requests.patch(&target.name, &params, &body);

@@ -8,7 +8,6 @@ use futures::{FutureExt, StreamExt};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Client;
-use kube::core::Request;
 use serde::Deserialize;
 use swimlet_protocol::Backoff;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -59,16 +58,13 @@ impl Installation {
     pub(crate) fn object(&self, resource: &str, name: &str) -> Collection {
         Collection {
             name: Some(name.to_owned()),
-            ..self.all(resource)
+            ..self.select(resource, None)
         }
     }
 
     /// Returns the collection of the aggregators' pods.
     pub(crate) fn aggregators(&self) -> Collection {
-        Collection {
-            selector: Some(AGGREGATORS),
-            ..self.all("pods")
-        }
+        self.select("pods", Some(AGGREGATORS))
     }
 
     /// Lists the aggregators' pods that have not ended and are not being deleted.
@@ -89,13 +85,9 @@ impl Installation {
         }
     }
 
-    fn all(&self, resource: &str) -> Collection {
-        Collection {
-            client: self.client.clone(),
-            requests: Request::new(format!("/api/v1/namespaces/{}/{resource}", self.namespace)),
-            selector: None,
-            name: None,
-        }
+    fn select(&self, resource: &str, selector: Option<&'static str>) -> Collection {
+        let path = format!("/api/v1/namespaces/{}/{resource}", self.namespace);
+        Collection::new(&self.client, &path, selector)
     }
 }
 

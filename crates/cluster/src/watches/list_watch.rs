@@ -136,14 +136,19 @@ struct Watch {
 }
 
 impl Collection {
-    /// Returns the collection of all Nodes.
-    pub(crate) fn nodes(client: kube::Client) -> Self {
+    /// Returns the objects at an API path that match the label selector, if there is one.
+    pub(crate) fn new(client: &kube::Client, path: &str, selector: Option<&'static str>) -> Self {
         Self {
-            client,
-            requests: Request::new("/api/v1/nodes"),
-            selector: None,
+            client: client.clone(),
+            requests: Request::new(path),
+            selector,
             name: None,
         }
+    }
+
+    /// Returns the collection of all Nodes.
+    pub(crate) fn nodes(client: &kube::Client) -> Self {
+        Self::new(client, "/api/v1/nodes", None)
     }
 
     fn field_selector(&self) -> Option<String> {

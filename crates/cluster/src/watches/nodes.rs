@@ -94,7 +94,7 @@ pub(crate) async fn run(
 
 impl NodeWatch {
     async fn run(mut self) -> Result<(), Closed> {
-        let nodes = Collection::nodes(self.context.clients.main.clone());
+        let nodes = Collection::nodes(&self.context.clients.main);
         let mut events = ListWatch::new(nodes, self.context.seed(1))
             .reporting_rollbacks(Arc::clone(&self.context.store.is_rolled_back))
             .events();

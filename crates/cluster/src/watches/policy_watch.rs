@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use kube::api::ObjectMeta;
-use kube::core::Request;
 use kube::{Resource, ResourceExt};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -79,12 +78,8 @@ pub(crate) async fn run(
     };
     // One ClusterRole grants both lists. From here on, a 403 cannot mean that it is not bound yet.
     shared.nodes_listed.notified().await;
-    let collection = Collection {
-        client: context.clients.main.clone(),
-        requests: Request::new(NodeLivenessPolicy::url_path(&(), None)),
-        selector: None,
-        name: None,
-    };
+    let path = NodeLivenessPolicy::url_path(&(), None);
+    let collection = Collection::new(&context.clients.main, &path, None);
     let seed = context.seed(7);
     let unavailable = Backoff::new(Duration::from_secs(2), UNAVAILABLE_RETRY_MAX, seed);
     let mut events = ListWatch::new(collection, seed)

@@ -26,10 +26,7 @@ pub(crate) async fn patch(
     if let Some(version) = version {
         patch["metadata"]["resourceVersion"] = json!(version);
     }
-    let params = PatchParams {
-        field_manager: Some(FIELD_MANAGER.to_owned()),
-        ..PatchParams::default()
-    };
+    let params = PatchParams::apply(FIELD_MANAGER);
     let patch = Patch::Strategic(patch);
     let patched = nodes.patch_status(node.name.as_str(), &params, &patch);
     fault::timed(timeout, patched).await.map(drop)

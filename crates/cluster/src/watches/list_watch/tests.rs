@@ -42,7 +42,7 @@ async fn run(
         let response = http::Response::new(Body::from(bodies.pop_front().unwrap()));
         std::future::ready(Ok::<_, Infallible>(response))
     });
-    let collection = Collection::nodes(kube::Client::new(server, "default"));
+    let collection = Collection::nodes(&kube::Client::new(server, "default"));
     let mut events = configure(ListWatch::new(collection, 1)).events::<Object>();
     let began = Instant::now();
     while !shared.lock().unwrap().0.is_empty() {

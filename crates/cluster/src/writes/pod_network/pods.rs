@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use futures::StreamExt;
-use kube::core::Request;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use swimlet_protocol::{NodeName, lock};
@@ -91,12 +90,8 @@ impl PodView {
 /// Keeps the pods of `shared` current. Never returns.
 pub(super) async fn watch(context: &Context, shared: &PodNetwork) {
     let namespace = &context.config.election.namespace;
-    let pods = Collection {
-        client: context.clients.main.clone(),
-        requests: Request::new(format!("/api/v1/namespaces/{namespace}/pods")),
-        selector: Some(PROBES),
-        name: None,
-    };
+    let path = format!("/api/v1/namespaces/{namespace}/pods");
+    let pods = Collection::new(&context.clients.main, &path, Some(PROBES));
     let mut events = ListWatch::new(pods, context.seed(9)).events::<PodView>();
     let mut known = BTreeMap::new();
     let mut is_alive = false;

@@ -40,7 +40,7 @@ pub struct Outcome {
 /// # Errors
 /// If a request fails, or the cluster has more than [`NODES_MAX`] Nodes.
 pub async fn unknown_nodes(client: &Client) -> Result<Vec<UnknownNode>, Fault> {
-    let nodes = Collection::nodes(client.clone());
+    let nodes = Collection::nodes(client);
     let (mut unknown, mut token) = (Vec::new(), None);
     for _ in 0..=NODES_MAX / usize::from(PAGE) {
         let page = nodes.page(PAGE.into(), PAGE_TIMEOUT, token).await?;

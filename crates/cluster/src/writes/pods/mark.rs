@@ -264,10 +264,7 @@ impl<'a> Pass<'a> {
                     "the pod {name} has no resourceVersion"
                 )));
             }
-            let params = PatchParams {
-                field_manager: Some(FIELD_MANAGER.to_owned()),
-                ..PatchParams::default()
-            };
+            let params = PatchParams::apply(FIELD_MANAGER);
             let patch = Patch::Strategic(pod.patch());
             match fault::timed(CALL_TIMEOUT, api.patch_status(&name, &params, &patch)).await {
                 Ok(_) => {

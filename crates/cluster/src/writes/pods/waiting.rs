@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kube::core::Request;
 use serde::Deserialize;
 use swimlet_protocol::{Backoff, NodeName};
 use swimlet_verdict::WaitingPods;
@@ -82,13 +81,9 @@ pub(crate) async fn run(
     published: watch::Sender<Arc<WaitingPods>>,
 ) {
     let watches = selectors.iter().enumerate().map(|(index, selector)| {
-        let pods = Collection {
-            client: context.clients.main.clone(),
-            requests: Request::new("/api/v1/pods"),
-            // The setting is read once, and lasts as long as the process.
-            selector: Some(selector.to_string().leak()),
-            name: None,
-        };
+        // The setting is read once, and lasts as long as the process.
+        let selector: &str = selector.to_string().leak();
+        let pods = Collection::new(&context.clients.main, "/api/v1/pods", Some(selector));
         let seed = context.seed(100 + index as u64);
         let forbidden = Backoff::new(FORBIDDEN_RETRY_MIN, FORBIDDEN_RETRY_MAX, seed);
         let events = ListWatch::new(pods, seed).when_unavailable(forbidden);
