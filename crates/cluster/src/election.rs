@@ -274,7 +274,7 @@ impl Candidate {
     /// serves watches from its old cache. Versions that are not numbers cannot be compared.
     fn compare_version(&mut self, lease: &Lease) {
         let version = lease.metadata.resource_version.as_deref();
-        if let Some(version) = version.and_then(|it| it.parse::<u64>().ok()) {
+        if let Some(version) = version.and_then(|text| text.parse::<u64>().ok()) {
             let is_rolled_back = version < self.highest_version;
             self.status.is_rolled_back.send_replace(is_rolled_back);
             self.highest_version = self.highest_version.max(version);

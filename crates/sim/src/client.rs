@@ -245,8 +245,8 @@ impl KubeClient {
                         Input::Leadership(leads) => {
                             env.recorder.record_leadership(env.now(), self.me, *leads)
                         }
-                        Input::Node(seen) => self.pods.marks.see(now, seen),
-                        Input::NodeGone(node) => self.pods.marks.forget(node),
+                        Input::Node(seen) => self.pods.marks.node_updated(now, seen),
+                        Input::NodeGone(node) => self.pods.marks.node_removed(node),
                         _ => {}
                     }
                     return Some(input);
@@ -523,7 +523,7 @@ impl KubeClient {
         let now = self.now(env);
         self.pods
             .marks
-            .decided(now, &decision.node, decision.verdict);
+            .verdict_reached(now, &decision.node, decision.verdict);
         match self.writes.submit(now, Submission::of(judge, decision)) {
             Ok(()) => Task::StartWrites,
             Err(refused) => Task::ReportWrite(refused, WriteOutcome::Failed),

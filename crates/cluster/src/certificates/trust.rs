@@ -127,10 +127,10 @@ impl TrustStore {
     /// Without permission to list pods it would never be known, so that counts as no.
     pub async fn may_be_restored(&self) -> bool {
         let is_ready = |pod: &Pod| {
-            let conditions = pod.status.iter().flat_map(|it| &it.conditions);
+            let conditions = pod.status.iter().flat_map(|status| &status.conditions);
             conditions
                 .flatten()
-                .any(|it| it.type_ == "Ready" && it.status == "True")
+                .any(|condition| condition.type_ == "Ready" && condition.status == "True")
         };
         match self.installation.live_aggregators().await {
             Ok(pods) => pods.iter().any(is_ready),
@@ -158,7 +158,7 @@ impl TrustStore {
         let fault = faults
             .into_iter()
             .flatten()
-            .find(|it| *it != Fault::AlreadyExists);
+            .find(|fault| *fault != Fault::AlreadyExists);
         fault.map_or(Ok(()), |fault| Err(fault.into()))
     }
 

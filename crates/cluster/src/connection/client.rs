@@ -112,7 +112,7 @@ impl ClientStats {
     /// Returns the number of finished requests for each of [`CODES`]. A watch counts once its
     /// response headers arrive.
     pub fn requests(&self) -> impl Iterator<Item = (&'static str, u64)> {
-        let counts = self.by_code.iter().map(|it| it.load(Ordering::Relaxed));
+        let counts = self.by_code.iter().map(|sum| sum.load(Ordering::Relaxed));
         CODES.into_iter().zip(counts)
     }
 

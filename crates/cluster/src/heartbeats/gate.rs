@@ -50,7 +50,7 @@ impl FromStr for HeartbeatRequests {
     }
 }
 
-/// What the judge is told about, besides the pods that run.
+/// What is reported to the judge, besides the pods that run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Routing {
     /// Nothing, because its caller passes it no routes.

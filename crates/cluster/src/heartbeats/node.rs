@@ -23,18 +23,18 @@ use crate::tasks::context::Context;
 use crate::watches::list_watch::Watched;
 use crate::writes::writer::deadlines::CALL_TIMEOUT;
 
-/// It tells these patches from marks, in managed fields and in the audit log.
+/// It distinguishes these patches from marks, in managed fields and in the audit log.
 pub const NODE_FIELD_MANAGER: &str = "swimlet-heartbeat";
 
-/// A request, with its place among the [`REQUESTS_AT_ONCE`]. One that failed keeps its place until the
-/// judge has been told, which bounds both queues.
+/// A request, with its permit, one of the [`REQUESTS_AT_ONCE`]. One that failed keeps its permit until the
+/// judge has taken the failure, which bounds both queues.
 type Request = (NodeRef, OwnedSemaphorePermit);
 
 /// The judge's side of the routes, and of the requests through Nodes.
 #[derive(Clone)]
 pub struct Router {
     sender: mpsc::Sender<Request>,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     failed: Arc<Mutex<Vec<Request>>>,
     pods: watch::Receiver<PodCache>,
     gate: Gate,
@@ -73,10 +73,10 @@ impl Router {
     /// Sends a request through each Node that `next` returns, while fewer than [`REQUESTS_AT_ONCE`] are
     /// in flight. The others wait in the judge, so a slow API server makes none of them fail.
     pub fn send_from(&self, mut next: impl FnMut() -> Option<NodeRef>) {
-        while let Ok(place) = Arc::clone(&self.places).try_acquire_owned()
+        while let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned()
             && let Some(node) = next()
         {
-            if let Err(stopped) = self.sender.try_send((node, place)) {
+            if let Err(stopped) = self.sender.try_send((node, permit)) {
                 lock(&self.failed).push(stopped.into_inner());
             }
         }
@@ -104,7 +104,7 @@ pub(super) fn task(
     let (sender, mut queue) = mpsc::channel(REQUESTS_AT_ONCE);
     let router = Router {
         sender,
-        places: Arc::new(Semaphore::new(REQUESTS_AT_ONCE)),
+        permits: Arc::new(Semaphore::new(REQUESTS_AT_ONCE)),
         failed: Arc::default(),
         pods,
         gate,

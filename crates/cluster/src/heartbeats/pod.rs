@@ -98,7 +98,7 @@ impl PodView {
                 uid: metadata.uid.as_str().into(),
                 generation: unsigned(metadata.generation),
                 requested: deletion.map_or(toleration.requested(), unsigned),
-                observed: Some(unsigned(status.observed_generation)).filter(|it| *it > 0),
+                observed: Some(unsigned(status.observed_generation)).filter(|seen| *seen > 0),
             },
             runs: status.runs(),
             created: metadata.creation_timestamp.clone(),
@@ -121,7 +121,7 @@ impl PodCache {
     /// Returns the node's newest pod, and prefers one that runs.
     pub(super) fn newest(&self, node: &NodeName) -> Option<&Target> {
         let pods = self.by_node.get(node)?.iter();
-        pods.max_by_key(|it| (it.runs, &it.created, &it.name))
+        pods.max_by_key(|pod| (pod.runs, &pod.created, &pod.name))
     }
 
     /// Returns the nodes that have a pod.
@@ -149,7 +149,7 @@ impl PodCache {
             return;
         };
         let before = pods.len();
-        pods.retain(|it| it.name != view.metadata.name);
+        pods.retain(|pod| pod.name != view.metadata.name);
         self.len -= before - pods.len();
         if pods.is_empty() {
             self.by_node.remove(&node);

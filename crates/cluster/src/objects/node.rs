@@ -175,7 +175,8 @@ impl NodeView {
     }
 
     pub(crate) fn condition(&self, kind: &str) -> Option<&ConditionView> {
-        self.status.conditions.iter().find(|it| it.kind == kind)
+        let mut conditions = self.status.conditions.iter();
+        conditions.find(|condition| condition.kind == kind)
     }
 
     /// Returns whether a hold is in effect now.

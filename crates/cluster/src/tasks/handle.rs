@@ -346,7 +346,7 @@ impl KubeClientHandle {
         let verdict = submission.decision.verdict;
         let queued = self.decisions.put(submission);
         // After the withdrawal, so that an attempt in progress cannot start the marking again.
-        self.pod_marks.decided(&node, verdict);
+        self.pod_marks.verdict_reached(&node, verdict);
         queued.map_err(|decision| {
             Box::new(Input::Written {
                 node: decision.node,

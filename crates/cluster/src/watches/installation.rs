@@ -92,7 +92,8 @@ impl Installation {
 }
 
 fn is_live(pod: &Pod) -> bool {
-    let phase = pod.status.as_ref().and_then(|it| it.phase.as_deref());
+    let status = pod.status.as_ref();
+    let phase = status.and_then(|status| status.phase.as_deref());
     pod.metadata.deletion_timestamp.is_none() && !matches!(phase, Some("Failed" | "Succeeded"))
 }
 
@@ -107,7 +108,7 @@ impl Changes {
         let events = stream::select_all(collections.map(watch));
         Self {
             events: events
-                .filter_map(|it| ready(is_change(&it).then_some(())))
+                .filter_map(|event| ready(is_change(&event).then_some(())))
                 .boxed(),
             not_before: Instant::now(),
         }

@@ -428,7 +428,7 @@ fn decode<K: DeserializeOwned>(line: &str) -> Result<WatchEvent<K>, Fault> {
 fn least_delay(fault: &Fault) -> Option<Duration> {
     match fault {
         Fault::Unusable(_) => Some(UNDECODABLE_DELAY),
-        fault => fault.retry_after().map(|asked| asked.min(RETRY_AFTER_MAX)),
+        fault => fault.retry_after().map(|delay| delay.min(RETRY_AFTER_MAX)),
     }
 }
 

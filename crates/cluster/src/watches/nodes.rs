@@ -194,7 +194,8 @@ impl NodeWatch {
                 return Ok(());
             }
         }
-        if let Some(until) = context.store.hold(&seen.node.name).and_then(|it| it.until) {
+        let hold = context.store.hold(&seen.node.name);
+        if let Some(until) = hold.and_then(|hold| hold.until) {
             self.hold_expiry = Some(self.hold_expiry.map_or(until, |next| next.min(until)));
         }
         let control_plane = view.is_control_plane().then(|| seen.node.clone());

@@ -210,7 +210,7 @@ impl NodeStore {
     /// Returns the earliest expiry of a hold. This visits every Node.
     pub(crate) fn next_hold_expiry(&self) -> Option<Timestamp> {
         let state = lock(&self.state);
-        let holds = state.nodes.values().filter_map(|it| it.hold.as_ref());
+        let holds = state.nodes.values().filter_map(|node| node.hold.as_ref());
         holds.filter_map(|held| held.hold.until).min()
     }
 
@@ -381,7 +381,7 @@ impl Entry {
             Box::new(HoldState {
                 reported: old
                     .as_ref()
-                    .is_some_and(|it| it.reported && it.hold == hold),
+                    .is_some_and(|known| known.reported && known.hold == hold),
                 view: view.clone(),
                 hold,
             })

@@ -114,22 +114,21 @@ impl PodNetwork {
         let mut state = lock(&self.0);
         match change {
             Change::Applied { seen, view } => {
-                let condition = view.condition(CONDITION).filter(|it| it.status == "True");
-                let ready = seen.ready.as_ref().map(|it| it.status);
+                let condition = view.condition(CONDITION);
+                let condition = condition.filter(|condition| condition.status == "True");
+                let ready = seen.ready.as_ref().map(|ready| ready.status);
                 let node = Node {
                     node: seen.node.clone(),
                     zone: seen.zone.clone(),
                     is_ready: ready == Some(ReadyStatus::True),
                 };
                 state.nodes.insert(seen.node.name.clone(), node);
-                state.set_reason(&seen.node.name, condition.map(|it| it.reason.as_str()));
+                let reason = condition.map(|condition| condition.reason.as_str());
+                state.set_reason(&seen.node.name, reason);
             }
             Change::Removed(node, _) => {
-                if state
-                    .nodes
-                    .get(&node.name)
-                    .is_some_and(|it| it.node == *node)
-                {
+                let known = state.nodes.get(&node.name);
+                if known.is_some_and(|known| known.node == *node) {
                     state.nodes.remove(&node.name);
                     state.set_reason(&node.name, None);
                 }
@@ -145,7 +144,8 @@ pub(crate) fn task(
 ) -> (PodNetwork, impl Future<Output = ()> + use<>) {
     let handle = PodNetwork::default();
     let (subscriber, shared, context) = (handle.clone(), handle.clone(), Arc::clone(context));
-    context.store.subscribe(move |it| subscriber.apply(it));
+    let store = &context.store;
+    store.subscribe(move |change| subscriber.apply(change));
     let task = async move {
         tokio::join!(
             pods::watch(&context, &shared),

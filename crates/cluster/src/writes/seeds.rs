@@ -87,9 +87,9 @@ async fn update(
 /// Returns the pod's mesh addresses; `None` until its kubelet has reported an IP.
 fn addresses_of(pod: &Pod) -> Option<impl Iterator<Item = SocketAddr>> {
     let containers = pod.spec.as_ref()?.containers.iter();
-    let mut ports = containers.flat_map(|it| it.ports.iter().flatten());
-    let port = ports.find(|it| it.name.as_deref() == Some(MESH_PORT))?;
+    let mut ports = containers.flat_map(|container| container.ports.iter().flatten());
+    let port = ports.find(|port| port.name.as_deref() == Some(MESH_PORT))?;
     let port = u16::try_from(port.container_port).ok()?;
     let ips = pod.status.as_ref()?.pod_ips.as_ref()?.iter();
-    Some(ips.filter_map(move |it| Some(SocketAddr::new(it.ip.parse().ok()?, port))))
+    Some(ips.filter_map(move |pod_ip| Some(SocketAddr::new(pod_ip.ip.parse().ok()?, port))))
 }

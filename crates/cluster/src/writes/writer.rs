@@ -109,7 +109,7 @@ impl Writer {
         let mut ticker = tokio::time::interval(LOOK_EVERY);
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            let rests_until = self.begin().await;
+            let backoff_end = self.begin().await;
             tokio::select! {
                 () = queue.changed() => {}
                 () = authority.changed() => {}
@@ -121,7 +121,7 @@ impl Writer {
                         return;
                     }
                 },
-                () = sleep_until(rests_until) => {}
+                () = sleep_until(backoff_end) => {}
                 _ = ticker.tick() => {}
             }
         }
@@ -131,7 +131,7 @@ impl Writer {
     /// of the back-off, if any.
     async fn begin(&mut self) -> Option<Instant> {
         let clock = self.queue.clock();
-        let (due, rests_until, backlog) = {
+        let (due, backoff_end, backlog) = {
             let mut schedule = self.queue.schedule();
             // Read under the lock, so that it is no older than any queued decision.
             let may_act = self.context.authority.may_act();
@@ -154,7 +154,7 @@ impl Writer {
         for (decision, outcome) in due.back {
             self.report(&decision, outcome).await;
         }
-        rests_until.map(|until| clock.instant(until))
+        backoff_end.map(|until| clock.instant(until))
     }
 
     async fn finish(&mut self, finished: Finished) {

@@ -96,7 +96,7 @@ async fn an_aggregator_may_change_only_the_heartbeat_toleration_of_agent_pods() 
     for refused in refusals {
         assert_eq!(refused.code, 403, "{refused:?}");
         let expected = ["swimlet-heartbeats", "swimlet may"];
-        let is_by_policy = expected.iter().all(|it| refused.message.contains(it));
+        let is_by_policy = expected.iter().all(|text| refused.message.contains(text));
         assert!(is_by_policy, "{refused:?}");
     }
     assert_eq!(admin.get("agent").await.unwrap(), before);

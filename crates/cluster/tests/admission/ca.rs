@@ -24,7 +24,7 @@ async fn an_aggregator_may_create_only_the_objects_of_the_ca_and_the_history() {
         dry_run: true,
         ..PostParams::default()
     };
-    let secret = async |it: Value| secrets.create(&dry_run, &from_value(it).unwrap()).await;
+    let secret = async |body: Value| secrets.create(&dry_run, &from_value(body).unwrap()).await;
     let other = json!({"metadata": {"name": "other"}});
     until("the policy is in force", async || {
         secret(other.clone()).await.is_err()

@@ -32,7 +32,7 @@ async fn the_seeds_follow_the_aggregators_pods_and_are_restored() {
     let published = async |expected: &str| {
         let wait = until(expected, async || {
             let data = maps.get(NAME).await.unwrap().data.unwrap_or_default();
-            data.get(SEEDS).is_some_and(|it| it == expected)
+            data.get(SEEDS).is_some_and(|seeds| seeds == expected)
         });
         timeout(Duration::from_mins(1), wait).await.expect(expected);
     };

@@ -247,7 +247,7 @@ pub(crate) async fn observe_mode_does_not_watch_pods_by_default(server: Server) 
     };
     assert!(kube.handle.request_heartbeat(request).is_err());
     let list = request_to(Verb::List, "pods").namespace("swimlet-system");
-    assert!(!server.requests().iter().any(|it| list.matches(it)));
+    assert!(!server.requests().iter().any(|sent| list.matches(sent)));
 }
 
 pub(crate) async fn stalled_requests_are_bounded_and_do_not_delay_marking(server: Server) {

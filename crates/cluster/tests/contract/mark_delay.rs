@@ -44,7 +44,9 @@ pub(crate) async fn pods_are_marked_before_the_node(server: Server) {
     .await;
     until("an Event says why", async || {
         let events = events(&setup.client).await;
-        events.iter().any(|it| it["reason"] == "NodeMarkDelayed")
+        events
+            .iter()
+            .any(|event| event["reason"] == "NodeMarkDelayed")
     })
     .await;
     assert!(our_requests(&setup.server, "nodes", "status", Verb::Patch).is_empty());

@@ -78,8 +78,5 @@ pub(crate) async fn the_watch_retries_until_the_api_server_is_up(server: Server)
     })
     .await;
     let handle = kube.handle.clone();
-    until("the client is ready", async || {
-        handle.readiness().is_ready()
-    })
-    .await;
+    until("it is ready", async || handle.readiness().is_ready()).await;
 }

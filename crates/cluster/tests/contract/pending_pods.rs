@@ -142,7 +142,8 @@ pub(crate) async fn an_operator_marks_nothing_on_an_outdated_read(server: Server
     let (outcome, ()) = tokio::join!(listed.mark_pods_within(&operator, Duration::MAX), change);
     assert_eq!((outcome.marked, outcome.complete), (1, Ok(true)));
     let requests = server.requests().into_iter();
-    let codes = requests.filter(|it| patches.matches(it)).map(|it| it.code);
+    let patched = requests.filter(|request| patches.matches(request));
+    let codes = patched.map(|request| request.code);
     assert_eq!(codes.collect::<Vec<_>>(), [409, 200]);
 }
 
@@ -164,7 +165,7 @@ async fn two_nodes_stay_pending(server: &Server, kube: &Running, hold: Option<&s
 
 async fn an_operator_finishes(client: &Client, kube: &Running, name: &str, left: &[&str]) {
     let nodes = unknown_nodes(client).await.unwrap();
-    let node = nodes.iter().find(|it| it.node().name.as_str() == name);
+    let node = nodes.iter().find(|node| node.node().name.as_str() == name);
     let node = node.unwrap();
     assert_eq!(node.is_ours(), name == "a");
     assert_eq!(node.ready_pods(client).await, Ok(1));

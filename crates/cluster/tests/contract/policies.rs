@@ -71,7 +71,8 @@ pub(crate) async fn each_node_is_handled_in_its_own_mode(server: Server) {
         ];
         expected.iter().all(|(name, reason)| {
             let mut events = events.iter();
-            events.any(|it| it["involvedObject"]["name"] == *name && it["reason"] == *reason)
+            events
+                .any(|event| event["involvedObject"]["name"] == *name && event["reason"] == *reason)
         })
     })
     .await;

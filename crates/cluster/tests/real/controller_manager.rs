@@ -71,7 +71,8 @@ async fn a_dead_node_is_marked_while_the_controllers_lease_cache_lags() {
     let proxy = proxy_controller_manager(&cluster).await;
     let dies = proxy.kubelet(with_a_pod("dies")).await.unwrap();
     let _lives = proxy.kubelet(with_a_pod("lives")).await.unwrap();
-    let was_requested = |matcher: &Matcher| proxy.requests().iter().any(|it| matcher.matches(it));
+    let was_requested =
+        |matcher: &Matcher| proxy.requests().iter().any(|sent| matcher.matches(sent));
     let leases = Matcher::any().resource("leases");
     let caches = leases.clone().user_agent(INFORMERS);
     let watch = caches.clone().verb(Verb::Watch);

@@ -225,10 +225,10 @@ async fn marking_changes_only_the_ready_condition_of_the_node_and_its_pods() {
         .into_iter()
         .filter(|event| ["nodes", "pods"].contains(&event.resource.as_str()))
         .filter(|event| !["get", "list", "watch"].contains(&event.verb.as_str()))
-        .map(|it| {
+        .map(|event| {
             format!(
                 "{} {}/{} {}: {}",
-                it.verb, it.resource, it.subresource, it.name, it.code
+                event.verb, event.resource, event.subresource, event.name, event.code
             )
         })
         .collect();

@@ -39,7 +39,7 @@ async fn the_election_and_the_patches_use_different_priority_levels() {
     let requests = || {
         let audit = cluster.audit().unwrap().into_iter();
         let election =
-            audit.filter(|it| it.resource == "leases" && it.name == "swimlet-aggregator");
+            audit.filter(|event| event.resource == "leases" && event.name == "swimlet-aggregator");
         u32::try_from(election.count()).unwrap()
     };
     let election = async || dispatched(&admin, "swimlet-election", "leader-election").await;

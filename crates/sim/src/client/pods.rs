@@ -107,7 +107,7 @@ impl KubeClient {
                     .and_then(|id| api.store().ready(id));
                 marks.node_marked(now, node, stored.and_then(|ready| ready.transition));
                 if begun.is_found_alive() {
-                    marks.decided(now, node, Verdict::Alive);
+                    marks.verdict_reached(now, node, Verdict::Alive);
                 }
             }
             End::PodsOnly(Mode::Enforce) => {

@@ -93,8 +93,8 @@ fn only_a_kubelets_own_message_announces_a_shutdown() {
 fn the_kubelets_host_ips_come_first_and_then_other_internal_ips() {
     let chosen = |internal: &[&str], external: &[&str]| {
         let entry = |kind, address| json!({"type": kind, "address": address});
-        let external = external.iter().map(|it| entry("ExternalIP", *it));
-        let internal = internal.iter().map(|it| entry("InternalIP", *it));
+        let external = external.iter().map(|ip| entry("ExternalIP", *ip));
+        let internal = internal.iter().map(|ip| entry("InternalIP", *ip));
         let listed: Vec<_> = external.chain(internal).collect();
         let seen = seen(&json!({"status": {"addresses": listed}}));
         let addresses: Vec<_> = seen.addresses.iter().map(IpAddr::to_string).collect();

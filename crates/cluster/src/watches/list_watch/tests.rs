@@ -28,13 +28,14 @@ async fn run(
     bodies: &[&str],
     configure: impl FnOnce(ListWatch) -> ListWatch,
 ) -> (Vec<String>, Duration) {
-    let bodies: VecDeque<_> = bodies.iter().map(|it| it.as_bytes().to_vec()).collect();
+    let bodies: VecDeque<_> = bodies.iter().map(|body| body.as_bytes().to_vec()).collect();
     let shared = Arc::new(Mutex::new((bodies, Vec::new())));
     let script = Arc::clone(&shared);
     let server = tower::service_fn(move |request: http::Request<Body>| {
         let (bodies, log) = &mut *script.lock().unwrap();
         let query = request.uri().query().unwrap().split('&');
-        let position = |it: &&str| it.starts_with("resourceVersion") || it.starts_with("continue");
+        let position =
+            |pair: &&str| pair.starts_with("resourceVersion") || pair.starts_with("continue");
         log.push(format!(
             "GET {}",
             query.filter(position).collect::<String>()
@@ -65,7 +66,7 @@ async fn run(
 async fn a_failed_page_restarts_the_list() {
     let first = r#"{"metadata": {"continue": "x"}, "items": [{"version": "1"}]}"#;
     // JSON without `items` is not an empty list.
-    let (log, _) = run(&[first, "{}", LIST], |it| it).await;
+    let (log, _) = run(&[first, "{}", LIST], |watch| watch).await;
     let expected = "GET ,page of 1,GET continue=x,list failed,GET ,page of 0";
     assert_eq!(log.join(","), expected);
 }
@@ -73,14 +74,14 @@ async fn a_failed_page_restarts_the_list() {
 #[tokio::test(start_paused = true)]
 async fn a_watch_that_is_cut_inside_an_event_resumes_after_the_last_whole_one() {
     let cut = format!("{ADDED}\n\n{}", &ADDED[..30]);
-    let (log, _) = run(&[LIST, &cut, ADDED], |it| it).await;
+    let (log, _) = run(&[LIST, &cut, ADDED], |watch| watch).await;
     let expected = "GET resourceVersion=5,change,disconnected,GET resourceVersion=6";
     assert_eq!(log[3..].join(","), expected);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_server_that_expires_every_watch_is_not_listed_in_a_busy_loop() {
-    let (log, took) = run(&[LIST, GONE, LIST], |it| it).await;
+    let (log, took) = run(&[LIST, GONE, LIST], |watch| watch).await;
     assert_eq!(log[4..], ["expired", "GET ", "page of 0"]);
     assert!(took >= Duration::from_millis(500), "{took:?}");
 }
@@ -88,7 +89,7 @@ async fn a_server_that_expires_every_watch_is_not_listed_in_a_busy_loop() {
 #[tokio::test(start_paused = true)]
 async fn an_optional_collection_is_listed_again_slowly_after_a_403() {
     const SLOW: Duration = Duration::from_secs(60);
-    let optional = |it: ListWatch| it.when_unavailable(Backoff::new(SLOW, SLOW, 1));
+    let optional = |watch: ListWatch| watch.when_unavailable(Backoff::new(SLOW, SLOW, 1));
     let (log, took) = run(&[LIST, FORBIDDEN, LIST], optional).await;
     assert_eq!(log[4..], ["watch failed", "GET ", "page of 0"]);
     assert!(took >= SLOW, "{took:?}");

@@ -93,7 +93,7 @@ async fn write(api: &Api<NodeLivenessPolicy>, name: &str, mut status: Status) ->
     status.fencing = None;
     status
         .conditions
-        .retain(|it| it.type_ == Status::OVERLAPPING);
+        .retain(|condition| condition.type_ == Status::OVERLAPPING);
     let patch = Patch::Apply(json!({
         "apiVersion": NodeLivenessPolicy::api_version(&()),
         "kind": NodeLivenessPolicy::kind(&()),

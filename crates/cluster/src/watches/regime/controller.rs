@@ -36,10 +36,10 @@ impl Controller {
         let each: Option<Vec<Self>> = pods.iter().map(Self::of_one).collect();
         let each = each.unwrap_or_default();
         let external =
-            !each.is_empty() && each.iter().all(|it| it.source == Some(Source::External));
+            !each.is_empty() && each.iter().all(|one| one.source == Some(Source::External));
         let kubelet = !each.is_empty() && !external;
         Self {
-            grace: each.iter().filter_map(|it| it.grace).min(),
+            grace: each.iter().filter_map(|one| one.grace).min(),
             source: external
                 .then_some(Source::External)
                 .or(kubelet.then_some(Source::Kubelet)),
@@ -149,7 +149,7 @@ mod tests {
 
     #[test]
     fn go_durations_are_parsed() {
-        let seconds = |text| go_duration(text).map(|it| it.as_secs_f64());
+        let seconds = |text| go_duration(text).map(|duration| duration.as_secs_f64());
         assert_eq!(seconds("1h2m3.5s"), Some(3723.5));
         assert_eq!(seconds("250ms"), Some(0.25));
         for wrong in ["", "10", "m", "-5s", "5 s", "1.2.3s", "5d"] {

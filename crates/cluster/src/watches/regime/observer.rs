@@ -226,13 +226,13 @@ impl Observer {
         let waiting = self
             .kubelets
             .values()
-            .filter(|it| it.follow_up_at.is_some());
+            .filter(|kubelet| kubelet.follow_up_at.is_some());
         let follow_ups_full = waiting.count() >= FOLLOW_UPS_MAX;
         self.kubelets
             .values()
-            .filter_map(|it| Some((self.rank(now, it, follow_ups_full)?, it)))
-            .min_by_key(|(rank, it)| (*rank, it.sampled_at, it.order))
-            .map(|(_, it)| it.node.clone())
+            .filter_map(|kubelet| Some((self.rank(now, kubelet, follow_ups_full)?, kubelet)))
+            .min_by_key(|(rank, kubelet)| (*rank, kubelet.sampled_at, kubelet.order))
+            .map(|(_, kubelet)| kubelet.node.clone())
     }
 
     /// Returns a kubelet's sampling priority, lowest first: marked or flapping nodes, follow-up

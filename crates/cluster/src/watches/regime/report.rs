@@ -227,7 +227,7 @@ impl Observer {
         let wanted = SAMPLES_MIN.min(
             self.kubelets
                 .values()
-                .filter(|it| it.is_reporting())
+                .filter(|kubelet| kubelet.is_reporting())
                 .count(),
         );
         let enough = !sampled.is_empty() && sampled.len() >= wanted;
@@ -264,7 +264,8 @@ impl Observer {
         let is_starting = self
             .since
             .is_some_and(|at| now.since(at) < 2 * RECHECK_ABSENT_AFTER);
-        report.detects_within_a_minute(is_starting && self.kubelets.values().any(|it| it.absent))
+        let mut kubelets = self.kubelets.values();
+        report.detects_within_a_minute(is_starting && kubelets.any(|kubelet| kubelet.absent))
     }
 
     fn conclude(&self, tally: Option<Tally>, unsafe_leases: bool) -> (Option<Regime>, String) {
@@ -330,7 +331,7 @@ impl Observer {
     fn in_tree(&self) -> InTree {
         let seconds = |duration: Duration| duration.as_secs_f64();
         InTree {
-            control_plane_visible: self.kubelets.values().any(|it| it.control_plane),
+            control_plane_visible: self.kubelets.values().any(|kubelet| kubelet.control_plane),
             grace_configured_s: self.controller.grace.map(seconds),
             grace_seen_s: self.grace_seen.map(seconds),
             pause_passed_s: seconds(self.tolerated_gap),
@@ -350,9 +351,9 @@ impl Observer {
             .then_some(Duration::MAX)
             .or(self.controller.grace);
         let too_slow = |grace: Duration| -> BTreeSet<&NodeName> {
-            let slow = |it: &&Kubelet| !is_below(it.longest_gap(now), grace);
+            let slow = |kubelet: &&Kubelet| !is_below(kubelet.longest_gap(now), grace);
             let kubelets = sampled.iter().map(|(kubelet, _)| *kubelet);
-            kubelets.filter(slow).map(|it| &it.node.name).collect()
+            kubelets.filter(slow).map(|slow| &slow.node.name).collect()
         };
         let slower_than_default = too_slow(GRACE_DEFAULT_MIN);
         let slow = too_slow(configured.unwrap_or(GRACE_DEFAULT_MIN));
@@ -382,7 +383,7 @@ impl Observer {
     fn fix_steps(&self) -> Vec<&'static str> {
         let kubelets_back = "set nodeLeaseDurationSeconds back to 40 and enableNodeLease to true \
             in the kubelet configuration, and restart the kubelets";
-        if !self.kubelets.values().any(|it| it.control_plane) {
+        if !self.kubelets.values().any(|kubelet| kubelet.control_plane) {
             return vec![kubelets_back];
         }
         vec![
@@ -411,7 +412,7 @@ impl Observer {
     fn status_reports(&self, now: Moment) -> StatusReports {
         let frequent = self.kubelets.values();
         let frequent: Vec<Duration> = frequent
-            .filter_map(|it| it.frequent_report_interval(now))
+            .filter_map(|kubelet| kubelet.frequent_report_interval(now))
             .collect();
         StatusReports {
             eager_kubelets: frequent.len(),
@@ -483,7 +484,7 @@ fn shares(sampled: &[(&Kubelet, Option<Duration>)]) -> Vec<LeaseShare> {
         share.kubelets += 1;
         if let Some(every) = kubelet.renews_every() {
             let every = every.as_secs_f64();
-            share.renews_every_s = Some(share.renews_every_s.map_or(every, |it| it.max(every)));
+            share.renews_every_s = Some(share.renews_every_s.map_or(every, |most| most.max(every)));
         }
     }
     shares.into_values().collect()

@@ -164,7 +164,7 @@ impl ClusterSim {
         }
         while let Action::Look(node) = self.observer.poll(self.now) {
             self.looks += 1;
-            let kubelet = self.kubelets.iter().find(|it| it.name == node.name);
+            let kubelet = self.kubelets.iter().find(|known| known.name == node.name);
             let look = kubelet.unwrap().look();
             self.observer.looked(self.now, &node, look);
         }
@@ -214,7 +214,8 @@ fn proof_checks_start_with_the_first_read_that_finds_no_lease() {
     standard.observer.see(standard.now, &joined.seen(), false);
     standard.kubelets.push(joined);
     standard.run(30);
-    assert!(standard.observer.kubelets.values().any(|it| it.absent));
+    let mut kubelets = standard.observer.kubelets.values();
+    assert!(kubelets.any(|kubelet| kubelet.absent));
     assert!(suffice(&standard), "a new node starts no checks");
 }
 
@@ -437,7 +438,9 @@ fn a_node_without_a_lease_does_not_trigger_the_unsafe_leases_warning() {
         assert_eq!(sim.report().unsafe_leases, None);
     }
     let leases = sim.report().leases;
-    let shares = leases.iter().map(|it| (it.lease_duration_s, it.kubelets));
+    let shares = leases
+        .iter()
+        .map(|row| (row.lease_duration_s, row.kubelets));
     assert_eq!(shares.collect::<Vec<_>>(), [(None, 1), (Some(40), 4)]);
 }
 

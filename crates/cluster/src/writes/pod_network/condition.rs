@@ -65,7 +65,7 @@ pub(super) async fn reconcile(context: &Context, events: &EventSink, shared: &Po
 /// Only a Node with a problem or a True condition can need an update.
 fn candidates(shared: &PodNetwork) -> BTreeSet<NodeName> {
     let state = lock(&shared.0);
-    let problems = state.problems.iter().flat_map(|it| it.keys());
+    let problems = state.problems.iter().flat_map(|problems| problems.keys());
     problems.chain(state.reasons.keys()).cloned().collect()
 }
 
@@ -73,8 +73,8 @@ fn update(shared: &PodNetwork, name: &NodeName) -> Option<Update> {
     let state = lock(&shared.0);
     let (problems, node) = (state.problems.as_ref()?, &state.nodes.get(name)?.node);
     let reason = state.reasons.get(name).map(String::as_str);
-    let problem = problems.get(name).filter(|it| it.uid == node.uid);
-    (problem.map(|it| it.reason) != reason).then(|| Update {
+    let problem = problems.get(name).filter(|problem| problem.uid == node.uid);
+    (problem.map(|problem| problem.reason) != reason).then(|| Update {
         node: node.clone(),
         problem: problem.cloned(),
         is_transition: problem.is_some() != reason.is_some(),
@@ -93,12 +93,13 @@ async fn write(
         tracing::warn!(node, %error, "cannot update the {CONDITION} condition; retrying");
         return RETRY_DELAY;
     }
-    let reason = update.problem.as_ref().map(|it| it.reason);
+    let problem = update.problem.as_ref();
+    let reason = problem.map(|problem| problem.reason);
     // The watch may lag, and the write must not be repeated meanwhile.
     lock(&shared.0).set_reason(&update.node.name, reason);
     let status = if reason.is_some() { "True" } else { "False" };
     tracing::info!(node, reason, "set the Node condition {CONDITION}={status}");
-    let message = update.problem.as_ref().map(|it| it.message.as_str());
+    let message = problem.map(|problem| problem.message.as_str());
     let note = EventContent::pod_network(message, Mode::Enforce);
     events.node_info(&update.node, note);
     WRITE_INTERVAL

@@ -71,7 +71,9 @@ impl PodView {
     fn probe(&self) -> Option<Probe> {
         let containers = &self.status.container_statuses;
         let runs = !containers.is_empty()
-            && containers.iter().all(|it| it.state.contains_key("running"))
+            && containers
+                .iter()
+                .all(|one| one.state.contains_key("running"))
             && self.metadata.deletion_timestamp.is_none();
         Some(Probe {
             node: self.spec.node_name.parse().ok()?,

@@ -7,7 +7,7 @@
 //! | a decision whose Node must wait | while the judge keeps confirming it | it is withdrawn, or the Node is Unknown |
 //!
 //! Followers track outages too, so a new leader finishes what its predecessor left. The driver runs
-//! the passes of [`PodMarks::due`], and asks [`PodMarks::may_mark`] before each patch.
+//! the passes of [`PodMarks::due`], and checks [`PodMarks::may_mark`] before each patch.
 
 #![cfg_attr(
     not(feature = "test-hooks"),
@@ -69,14 +69,19 @@ pub enum PassEnd {
 /// The outages of all Nodes. The Node cache bounds its size.
 #[derive(Debug, Default)]
 pub struct PodMarks {
-    /// Has an entry for every Node that exists.
-    is_on_hold: BTreeMap<NodeUid, bool>,
+    /// Every Node that exists, which includes those of `outages`.
+    nodes: BTreeMap<NodeUid, KnownNode>,
     outages: BTreeMap<NodeUid, State>,
     /// The passes in progress. One may outlast its outage.
     running: usize,
     /// No pass begins before this time, because of a Retry-After.
     backoff_until: Option<Moment>,
     seed: u64,
+}
+
+#[derive(Debug)]
+struct KnownNode {
+    is_on_hold: bool,
 }
 
 #[derive(Debug)]
@@ -112,9 +117,10 @@ impl PodMarks {
         }
     }
 
-    /// Takes in a Node from the watch.
-    pub fn see(&mut self, now: Moment, seen: &NodeSeen) {
-        self.is_on_hold.insert(seen.node.uid.clone(), seen.hold);
+    /// Records a Node from the watch. Its Ready condition may begin or end an outage.
+    pub fn node_updated(&mut self, now: Moment, seen: &NodeSeen) {
+        let (uid, is_on_hold) = (seen.node.uid.clone(), seen.hold);
+        self.nodes.insert(uid, KnownNode { is_on_hold });
         if let Some(outage) = Outage::new(&seen.node, seen.ready.as_ref()) {
             self.begin(now, &seen.node, outage.cause);
         } else if !self.outage(&seen.node).is_some_and(Outage::is_pods_only) {
@@ -123,17 +129,17 @@ impl PodMarks {
     }
 
     /// Forgets a Node that was deleted or replaced.
-    pub fn forget(&mut self, node: &NodeRef) {
-        self.is_on_hold.remove(&node.uid);
+    pub fn node_removed(&mut self, node: &NodeRef) {
+        self.nodes.remove(&node.uid);
         self.outages.remove(&node.uid);
     }
 
-    /// Takes in this aggregator's mark of a Node, so that its pods need not wait for the watch.
+    /// Records this aggregator's mark of a Node, so that its pods need not wait for the watch.
     pub fn node_marked(&mut self, now: Moment, node: &NodeRef, transition: Option<i64>) {
         self.begin(now, node, Cause::OwnMark { transition });
     }
 
-    /// Takes in a decision that has passed the writer's checks, and whose Node must wait.
+    /// Records a decision that has passed the writer's checks, and whose Node must wait.
     pub fn pods_only(&mut self, now: Moment, decision: &Decision, is_withdrawn: bool) {
         let node = &decision.node;
         if is_withdrawn {
@@ -143,9 +149,9 @@ impl PodMarks {
         }
     }
 
-    /// Takes in a new verdict. `Alive` spares the pods of an Unknown Node for [`SPARED_FOR`], once
+    /// Records a new verdict. `Alive` spares the pods of an Unknown Node for [`SPARED_FOR`], once
     /// per outage. Returns whether pods begin to wait.
-    pub fn decided(&mut self, now: Moment, node: &NodeRef, verdict: Verdict) -> bool {
+    pub fn verdict_reached(&mut self, now: Moment, node: &NodeRef, verdict: Verdict) -> bool {
         if verdict.reason().is_none() {
             self.confirm_decision(now, node, false);
         }
@@ -202,7 +208,7 @@ impl PodMarks {
     fn begin(&mut self, now: Moment, node: &NodeRef, cause: Cause) {
         let is_known = self.outage(node).is_some_and(|known| known.cause == cause);
         // The response to a patch may arrive after the watch has seen the Node's deletion.
-        if is_known || !self.is_on_hold.contains_key(&node.uid) {
+        if is_known || !self.nodes.contains_key(&node.uid) {
             return;
         }
         self.seed = self.seed.wrapping_add(1);
@@ -235,7 +241,7 @@ impl PodMarks {
                 _ if self.running >= NODES_AT_ONCE => break,
                 _ if state.confirmed_at.is_none() => continue,
                 Stage::Running | Stage::Done => continue,
-                Stage::Blocked(_) if state.may_mark(now, self.is_on_hold[uid]) => {
+                Stage::Blocked(_) if state.may_mark(now, &self.nodes[uid]) => {
                     state.backoff.reset();
                     now.moment
                 }
@@ -256,7 +262,7 @@ impl PodMarks {
     #[must_use]
     pub fn may_mark(&self, now: Now, outage: &Outage) -> bool {
         let state = self.state(outage);
-        state.is_some_and(|state| state.may_mark(now, self.is_on_hold[&outage.node.uid]))
+        state.is_some_and(|state| state.may_mark(now, &self.nodes[&outage.node.uid]))
     }
 
     /// Returns whether a live read's age counts from its response, and not from its request. A slow
@@ -346,11 +352,11 @@ impl State {
         self.confirmed_at.is_some() && self.stage != Stage::Done
     }
 
-    fn may_mark(&self, now: Now, is_on_hold: bool) -> bool {
+    fn may_mark(&self, now: Now, node: &KnownNode) -> bool {
         let still_counts =
             |at| !self.outage.is_pods_only() || now.moment.since(at) <= CONFIRMED_FOR;
         now.may_act
-            && !is_on_hold
+            && !node.is_on_hold
             && self.confirmed_at.is_some_and(still_counts)
             && self.spared_until.is_none_or(|until| now.moment >= until)
             && (now.mode_of)(&self.outage.node.name) == Mode::Enforce

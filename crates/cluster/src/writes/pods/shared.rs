@@ -36,8 +36,8 @@ impl SharedMarks {
         let subscriber = Arc::clone(&shared);
         store.subscribe(move |change| {
             subscriber.update(|marks, now| match change {
-                Change::Applied { seen, .. } => marks.see(now, seen),
-                Change::Removed(node, _) => marks.forget(node),
+                Change::Applied { seen, .. } => marks.node_updated(now, seen),
+                Change::Removed(node, _) => marks.node_removed(node),
             });
         });
         shared
@@ -54,8 +54,8 @@ impl SharedMarks {
         result
     }
 
-    pub(crate) fn decided(&self, node: &NodeRef, verdict: Verdict) {
-        if self.update(|marks, now| marks.decided(now, node, verdict)) {
+    pub(crate) fn verdict_reached(&self, node: &NodeRef, verdict: Verdict) {
+        if self.update(|marks, now| marks.verdict_reached(now, node, verdict)) {
             tracing::info!(
                 node = %node.name,
                 wait_s = SPARED_FOR.as_secs(),

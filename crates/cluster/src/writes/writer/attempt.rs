@@ -152,7 +152,7 @@ fn record_outcome(context: &MarkContext, begun: &Begun, end: &End) {
             (context.pod_marks).update(|marks, now| marks.node_marked(now, node, transition));
             if begun.is_found_alive() {
                 // The node's agent answered while the patch was in flight.
-                context.pod_marks.decided(node, Verdict::Alive);
+                context.pod_marks.verdict_reached(node, Verdict::Alive);
             }
             context
                 .events

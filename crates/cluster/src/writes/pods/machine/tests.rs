@@ -41,7 +41,7 @@ fn marked_by_another() -> NodeSeen {
 
 fn seeing(seen: &NodeSeen) -> PodMarks {
     let mut marks = PodMarks::new(1);
-    marks.see(at(0), seen);
+    marks.node_updated(at(0), seen);
     marks
 }
 
@@ -56,7 +56,7 @@ fn with_marked_nodes(count: usize) -> PodMarks {
     for index in 0..count {
         let mut seen = marked();
         seen.node.uid = format!("u{index}").into();
-        marks.see(at(0), &seen);
+        marks.node_updated(at(0), &seen);
     }
     marks
 }
@@ -77,14 +77,14 @@ fn a_mark_gets_one_pass_without_waiting_for_the_watch() {
     assert_eq!(passes(&mut marks, now(0)), []);
     marks.node_marked(at(0), &node(), Some(1));
     let pass = only_pass(&mut marks, now(0));
-    marks.see(at(1), &marked());
+    marks.node_updated(at(1), &marked());
     assert_eq!(passes(&mut marks, now(1)), []);
     assert_eq!(marks.pending(), [node()]);
     assert_eq!(marks.ended(at(1), &pass, PassEnd::Done(1)), None);
     assert_eq!(marks.due(now(99), true, 0), (vec![], None));
     assert_eq!(marks.pending(), []);
     assert!(
-        !marks.decided(at(99), &node(), Verdict::Alive),
+        !marks.verdict_reached(at(99), &node(), Verdict::Alive),
         "no pod waits"
     );
 }
@@ -96,7 +96,7 @@ fn a_pass_waits_for_the_lead_for_the_writer_and_for_a_free_place() {
     assert_eq!(marks.due(now(0), true, 1).0, []);
     let running = passes(&mut marks, now(0));
     assert_eq!(running.len(), NODES_AT_ONCE);
-    marks.forget(&running[0].node);
+    marks.node_removed(&running[0].node);
     assert_eq!(passes(&mut marks, now(0)), []);
     marks.ended(at(0), &running[0], PassEnd::Interrupted);
     assert_eq!(passes(&mut marks, now(0)).len(), 1);
@@ -105,10 +105,10 @@ fn a_pass_waits_for_the_lead_for_the_writer_and_for_a_free_place() {
 #[test]
 fn a_late_mark_of_a_replaced_node_is_ignored() {
     let mut marks = seeing(&marked());
-    marks.forget(&node());
+    marks.node_removed(&node());
     let mut successor = fresh();
     successor.node.uid = "new".into();
-    marks.see(at(0), &successor);
+    marks.node_updated(at(0), &successor);
     marks.node_marked(at(0), &node(), Some(1));
     assert_eq!(passes(&mut marks, now(0)), []);
 }
@@ -132,7 +132,7 @@ fn a_pause_a_hold_observe_mode_or_a_revert_stops_the_patches() {
         },
         fresh(),
     ] {
-        marks.see(at(60), &seen);
+        marks.node_updated(at(60), &seen);
         assert!(!marks.may_mark(now(60), &pass));
     }
 }
@@ -154,7 +154,7 @@ fn swimlets_own_mark_needs_no_confirmation() {
     assert_eq!(marks.awaiting_verdict(), []);
     assert_eq!(marks.decisions(), []);
     marks.confirm_unreachable(at(1), &[]);
-    marks.decided(at(1), &node(), Verdict::Withheld);
+    marks.verdict_reached(at(1), &node(), Verdict::Withheld);
     marks.pods_only(at(1), &decision(), false);
     assert!(marks.may_mark(now(1), &pass));
 }
@@ -171,10 +171,10 @@ fn another_writers_unknown_counts_only_while_the_node_is_unreachable() {
     assert_eq!(marks.pending(), [node()]);
 
     marks.confirm_unreachable(at(2), &[node()]);
-    marks.decided(at(2), &node(), Verdict::Unreachable);
+    marks.verdict_reached(at(2), &node(), Verdict::Unreachable);
     assert_eq!(passes(&mut marks, now(2)), []);
     assert!(marks.may_mark(now(2), &pass));
-    marks.decided(at(2), &node(), Verdict::KubeletDown);
+    marks.verdict_reached(at(2), &node(), Verdict::KubeletDown);
     assert!(!marks.may_mark(now(2), &pass));
     assert_eq!(marks.pending(), []);
 }
@@ -202,8 +202,8 @@ fn a_decision_permits_patches_only_while_it_is_confirmed() {
     let pass = only_pass(&mut marks, now(0));
     marks.found_ready_pods(&pass);
     assert_eq!(marks.pending(), [], "its Node is not Unknown");
-    marks.see(at(1), &fresh());
-    marks.decided(at(1), &node(), Verdict::KubeletDown);
+    marks.node_updated(at(1), &fresh());
+    marks.verdict_reached(at(1), &node(), Verdict::KubeletDown);
     assert!(marks.may_mark(now(3), &pass));
     assert!(!marks.may_mark(now(4), &pass));
     marks.confirm_decision(at(4), &node(), true);
@@ -214,9 +214,9 @@ fn a_decision_permits_patches_only_while_it_is_confirmed() {
 fn a_withdrawal_or_an_unknown_ends_a_decision() {
     let endings: [fn(&mut PodMarks); 4] = [
         |marks| marks.confirm_decision(at(1), &node(), false),
-        |marks| assert!(!marks.decided(at(1), &node(), Verdict::Withheld)),
+        |marks| assert!(!marks.verdict_reached(at(1), &node(), Verdict::Withheld)),
         |marks| marks.pods_only(at(1), &decision(), true),
-        |marks| marks.see(at(1), &marked_by_another()),
+        |marks| marks.node_updated(at(1), &marked_by_another()),
     ];
     for end in endings {
         let mut marks = with_decision();
@@ -231,8 +231,8 @@ fn an_alive_verdict_delays_pods_once_but_ends_the_marking_of_endpoints() {
     let mut marks = seeing(&marked());
     let pass = only_pass(&mut marks, now(0));
     assert!(marks.may_mark_endpoints(now(0), &pass));
-    assert!(marks.decided(at(0), &node(), Verdict::Alive));
-    assert!(!marks.decided(at(20), &node(), Verdict::Alive));
+    assert!(marks.verdict_reached(at(0), &node(), Verdict::Alive));
+    assert!(!marks.verdict_reached(at(20), &node(), Verdict::Alive));
     marks.ended(at(29), &pass, PassEnd::Blocked);
     assert_eq!(marks.due(now(29), true, 0), (vec![], Some(at(30))));
     assert!(marks.may_mark(now(30), &pass));
