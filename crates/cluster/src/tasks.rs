@@ -187,9 +187,8 @@ impl KubeClient {
             &context.config.election,
             status.uid.subscribe(),
         );
-        let holds = recorder
-            .clone()
-            .report_invalid_holds(status.leadership.subscribe());
+        let leadership = status.leadership.subscribe();
+        let holds = recorder.clone().report_invalid_holds(leadership);
         self.add("holds", holds);
         self.add("relay", relay(context.out.clone(), status.clone()));
         KubeClientHandle {
@@ -311,16 +310,10 @@ impl KubeClient {
     pub async fn run(self, stop: CancellationToken) -> Result<(), KubeClientError> {
         let mut tasks = JoinSet::new();
         tasks.spawn(self.election.run(stop.clone()).map(|()| "election"));
-        for (name, task) in self
-            .tasks
-            .into_inner()
-            .unwrap_or_else(PoisonError::into_inner)
-        {
-            tasks.spawn(
-                stop.clone()
-                    .run_until_cancelled_owned(task)
-                    .map(move |_| name),
-            );
+        let others = self.tasks.into_inner();
+        for (name, task) in others.unwrap_or_else(PoisonError::into_inner) {
+            let task = stop.clone().run_until_cancelled_owned(task);
+            tasks.spawn(task.map(move |_| name));
         }
         let mut ended = Ok(());
         tokio::select! {

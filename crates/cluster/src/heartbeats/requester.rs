@@ -25,7 +25,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::backlog::Backlog;
 use super::failure_log::FailureLog;
 use super::gate::Gate;
-use super::pod::{PodCache, PodView, Target};
+use super::pod::{PodCache, PodView};
 use super::{HeartbeatStats, QUEUED_MAX, REQUESTS_AT_ONCE};
 use crate::FIELD_MANAGER;
 use crate::connection::client::Aborted;
@@ -145,14 +145,12 @@ impl Requester {
             cache,
             gate: gate.clone(),
         };
-        (
-            RequestQueue {
-                sender,
-                gate,
-                stats,
-            },
-            Self { queue, patcher },
-        )
+        let requests = RequestQueue {
+            sender,
+            gate,
+            stats,
+        };
+        (requests, Self { queue, patcher })
     }
 
     /// Runs until the judge's input channel closes.
@@ -180,12 +178,8 @@ impl Requester {
             if let Err(failure) = result {
                 let is_expected = matches!(failure, Failure::NoAuthority | Failure::PodGone);
                 log.record(&node, &failure, is_expected);
-                if patcher
-                    .context
-                    .send(Input::RequestFailed(node))
-                    .await
-                    .is_err()
-                {
+                let failed = Input::RequestFailed(node);
+                if patcher.context.send(failed).await.is_err() {
                     return;
                 }
             }
@@ -259,13 +253,9 @@ impl Patcher {
 #[must_use]
 pub fn request_patch(pod: &Pod) -> Option<Value> {
     let view: PodView = serde_json::from_value(serde_json::to_value(pod).ok()?).ok()?;
-    let (
-        _,
-        Target {
-            toleration, pod, ..
-        },
-    ) = view.target()?;
-    Some(toleration.patch(&pod.uid, pod.generation))
+    let (_, target) = view.target()?;
+    let pod = target.pod;
+    Some(target.toleration.patch(&pod.uid, pod.generation))
 }
 
 #[cfg(test)]

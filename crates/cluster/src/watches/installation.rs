@@ -46,10 +46,8 @@ struct AnyObject {
 
 impl Watched for AnyObject {
     fn resource_version(&self) -> &str {
-        self.metadata
-            .resource_version
-            .as_deref()
-            .unwrap_or_default()
+        let version = self.metadata.resource_version.as_deref();
+        version.unwrap_or_default()
     }
 }
 
@@ -73,10 +71,8 @@ impl Installation {
         let (collection, mut token) = (self.aggregators(), None);
         // Evicted pods stay until they are collected, and can fill a page.
         loop {
-            let (page, next) = collection
-                .page(PODS_MAX, TIMEOUT, token)
-                .await?
-                .into_parts();
+            let page = collection.page(PODS_MAX, TIMEOUT, token).await?;
+            let (page, next) = page.into_parts();
             pods.extend(page.into_iter().filter(is_live));
             token = next;
             if token.is_none() || pods.len() >= PODS_MAX as usize {

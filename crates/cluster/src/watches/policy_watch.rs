@@ -156,12 +156,8 @@ impl Known {
     fn failed(&mut self, failure: &Failure) -> bool {
         match &failure.fault {
             Fault::NotFound => {
-                if self
-                    .missing_since
-                    .get_or_insert_with(Instant::now)
-                    .elapsed()
-                    >= MISSING_FOR
-                {
+                let since = self.missing_since.get_or_insert_with(Instant::now);
+                if since.elapsed() >= MISSING_FOR {
                     self.policies.clear();
                 }
             }

@@ -129,8 +129,8 @@ impl EndpointMarker {
         };
         let due = delay.map(|delay| Instant::now() + delay);
         if let Some(due) = due.filter(|due| *due < job.expires) {
-            self.jobs
-                .insert(job.outage.node.uid.clone(), Job { due, ..job });
+            job.due = due;
+            self.jobs.insert(job.outage.node.uid.clone(), job);
         }
     }
 

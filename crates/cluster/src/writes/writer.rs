@@ -75,13 +75,7 @@ struct Writer {
     context: Arc<Context>,
     marking: Arc<MarkContext>,
     queue: Arc<Queue>,
-    attempts: JoinSet<Finished>,
-}
-
-/// How an attempt ended.
-struct Finished {
-    decision: Decision,
-    result: Result<WriteOutcome, Fault>,
+    attempts: JoinSet<(Decision, Result<WriteOutcome, Fault>)>,
 }
 
 /// Returns the queue of decisions, and the task that writes them. Dropping the task abandons its
@@ -114,7 +108,7 @@ impl Writer {
                 () = queue.changed() => {}
                 () = authority.changed() => {}
                 Some(joined) = self.attempts.join_next() => match joined {
-                    Ok(finished) => self.finish(finished).await,
+                    Ok((decision, result)) => self.finish(decision, result).await,
                     // Attempts are never aborted, so this one panicked. Returning ends the process.
                     Err(error) => {
                         tracing::error!("the task that updates a Node condition failed: {error}");
@@ -142,10 +136,7 @@ impl Writer {
             let marking = Arc::clone(&self.marking);
             self.attempts.spawn(async move {
                 let result = attempt(&marking, &begun, clock).await;
-                Finished {
-                    decision: begun.decision,
-                    result,
-                }
+                (begun.decision, result)
             });
         }
         self.context
@@ -157,17 +148,14 @@ impl Writer {
         backoff_end.map(|until| clock.instant(until))
     }
 
-    async fn finish(&mut self, finished: Finished) {
-        let Finished { decision, result } = finished;
+    async fn finish(&mut self, decision: Decision, result: Result<WriteOutcome, Fault>) {
         if let Err(fault) = &result {
             log_fault(&decision, fault);
         }
         self.queue.failures().record(&decision.node.name, &result);
         let now = self.queue.clock().now();
-        let ended = self
-            .queue
-            .schedule()
-            .ended(now, decision, result.as_ref().copied());
+        let result = result.as_ref().copied();
+        let ended = self.queue.schedule().ended(now, decision, result);
         match ended {
             Ended::Tell(decision, outcome) => self.report(&decision, outcome).await,
             Ended::Rests(until) => {

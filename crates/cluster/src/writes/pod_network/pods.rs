@@ -70,10 +70,9 @@ impl Watched for PodView {
 impl PodView {
     fn probe(&self) -> Option<Probe> {
         let containers = &self.status.container_statuses;
+        let mut states = containers.iter().map(|container| &container.state);
         let runs = !containers.is_empty()
-            && containers
-                .iter()
-                .all(|one| one.state.contains_key("running"))
+            && states.all(|state| state.contains_key("running"))
             && self.metadata.deletion_timestamp.is_none();
         Some(Probe {
             node: self.spec.node_name.parse().ok()?,

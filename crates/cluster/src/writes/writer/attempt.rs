@@ -131,9 +131,8 @@ fn record_outcome(context: &MarkContext, begun: &Begun, end: &End) {
                 episode,
                 "observe mode: would mark the node Ready=Unknown, reason {reason}: {message}",
             );
-            context
-                .events
-                .node(node, EventContent::would_write(reason, message));
+            let note = EventContent::would_write(reason, message);
+            context.events.node(node, note);
         }
         End::Written(unknown, despite) => {
             let (reason, message) = (unknown.reason, &unknown.message);
@@ -154,9 +153,8 @@ fn record_outcome(context: &MarkContext, begun: &Begun, end: &End) {
                 // The node's agent answered while the patch was in flight.
                 context.pod_marks.verdict_reached(node, Verdict::Alive);
             }
-            context
-                .events
-                .node(node, EventContent::marked(reason, message));
+            let note = EventContent::marked(reason, message);
+            context.events.node(node, note);
         }
         End::PodsOnly(mode) => record_pods_only(context, begun, *mode),
         End::NotWritten(_) | End::Fault(_) => {}
