@@ -15,7 +15,7 @@ use std::time::Duration;
 use futures::future::{join, join_all};
 use futures::{StreamExt, stream};
 use serde_json::{Value, json};
-use swimlet_e2e::fencing::{self, Bmcs, Kind, Workload, kubectl};
+use swimlet_e2e::fencing::{self, Bmcs, Kind, Workload};
 use swimlet_e2e::{Mode, SOON, Setup, World, median};
 use swimlet_protocol::Role;
 use swimlet_report::{Limit, Run};
@@ -108,7 +108,7 @@ async fn deploy(world: &World, node: &Node, label: &str, kinds: &[(Kind, &str)])
 /// Replaces the previous pass's workloads with new ones on every worker.
 async fn deploy_all(world: &World, label: &str, kinds: &[(Kind, &str)]) -> Vec<Vec<Workload>> {
     let delete = "delete statefulsets --all --wait=false";
-    kubectl(&world.control_plane, delete).await.unwrap();
+    world.kubectl(delete).await;
     let workers = world.workers().iter();
     let workloads = join_all(workers.map(|node| deploy(world, node, label, kinds))).await;
     world.settled().await;
@@ -125,7 +125,7 @@ async fn set_method(world: &World, bmcs: &Bmcs, emulator: &str) {
     let mut policy = fencing::policy(&workers, method, "Enforce", "AfterPowerOff");
     policy["spec"]["fencing"]["maxFenced"] = json!(CUT_OFF_AT_ONCE);
     policy["spec"]["fencing"]["powerOffDelaySeconds"] = json!(2);
-    fencing::apply(&world.control_plane, &policy).await.unwrap();
+    world.apply(&policy).await.unwrap();
 }
 
 /// swimlet waits longer from a node's third failure in 30 minutes. Only the aggregators' memory

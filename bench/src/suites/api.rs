@@ -156,7 +156,7 @@ impl Stage {
         })
         .await?;
         let namespace = ["create", "namespace", "swimlet-system"];
-        cluster.kubectl(&namespace).await?;
+        cluster.try_kubectl(&namespace).await?;
         let client = cluster.client(&User::Admin).await?;
         let rest = options.rest.unwrap_or(if how.quick { 20 } else { 200 });
         Ok(Self {

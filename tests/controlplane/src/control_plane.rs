@@ -2,11 +2,9 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use swimlet_protocol::lock;
 
 pub use self::services::KUBERNETES_ADDRESS;
@@ -20,22 +18,20 @@ use crate::node::{self, Node};
 use crate::options::{NetworkMode, Options};
 use crate::pki::{self, Authority};
 use crate::process::Process;
-use crate::user::User;
 use crate::workdir::Workdir;
 
 mod addons;
 mod credentials;
 mod kubeadm;
+mod kubectl;
 mod leaders;
 mod nodes;
 mod restore;
 mod services;
 mod storage;
 
+pub use self::kubectl::{Arguments, kubectl_command};
 pub use self::storage::CSI_DRIVER;
-
-/// No kubectl command of a test takes longer.
-const KUBECTL_DEADLINE: Duration = Duration::from_mins(1);
 
 /// A running control plane. Dropping it ends every process and removes every
 /// namespace and file; if the test is panicking, its logs are kept and their
@@ -195,31 +191,6 @@ impl ControlPlane {
     pub async fn restart_controller_manager_with(&self, flags: &[String]) -> Result<Process> {
         self.controller_manager()?.kill()?;
         self.start_controller_manager(self.first_server(), flags)
-    }
-
-    /// Runs kubectl as the admin; returns its standard output.
-    ///
-    /// # Errors
-    /// When it fails, with its standard error, or takes longer than a minute.
-    pub async fn kubectl(&self, arguments: &[&str]) -> Result<String> {
-        let kubeconfig = self.kubeconfig(&User::Admin).await?;
-        let mut command = Component::Kubectl.command()?;
-        command
-            .arg("--kubeconfig")
-            .arg(kubeconfig)
-            .args(arguments)
-            .stdin(Stdio::null());
-        let output = tokio::process::Command::from(command)
-            .kill_on_drop(true)
-            .output();
-        let output = tokio::time::timeout(KUBECTL_DEADLINE, output)
-            .await
-            .with_context(|| format!("kubectl {arguments:?} took longer than a minute"))??;
-        if !output.status.success() {
-            let error = String::from_utf8_lossy(&output.stderr);
-            bail!("kubectl {arguments:?} failed: {}", error.trim());
-        }
-        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
     /// The requests that the API server has answered so far, oldest first.

@@ -40,7 +40,7 @@ pub use binary::{
     Component, apps_binary, controller_binary, coredns_binary, csi_binary, helm_binary,
     kubelet_minor_version,
 };
-pub use control_plane::{CSI_DRIVER, ControlPlane, KUBERNETES_ADDRESS};
+pub use control_plane::{Arguments, CSI_DRIVER, ControlPlane, KUBERNETES_ADDRESS, kubectl_command};
 pub use cpu::CpuTimes;
 pub use go::GoProgram;
 pub use host::{Direction, Host};

@@ -86,8 +86,7 @@ async fn users_may_only_do_what_they_are_allowed() {
             "--verb=list",
             "--resource=nodes",
         ])
-        .await
-        .unwrap();
+        .await;
     let subject = "--serviceaccount=swimlet-system:aggregator";
     control_plane
         .kubectl(&[
@@ -97,8 +96,7 @@ async fn users_may_only_do_what_they_are_allowed() {
             "--clusterrole=reader",
             subject,
         ])
-        .await
-        .unwrap();
+        .await;
     eventually(DEADLINE, "RBAC", async || {
         Ok(nodes.list(&ListParams::default()).await.map(Some)?)
     })

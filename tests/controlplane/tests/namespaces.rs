@@ -253,7 +253,7 @@ async fn reaches_the_service(control_plane: &ControlPlane) {
     let exec = ["exec", "web-a", "--", "/bin/busybox", "sh", "-c", script];
     eventually(DEADLINE, "the Service to answer by name", async || {
         Ok(control_plane
-            .kubectl(&exec)
+            .try_kubectl(&exec)
             .await?
             .starts_with("HTTP/")
             .then_some(()))

@@ -4,13 +4,12 @@ mod bmc;
 mod workload;
 
 use std::path::Path;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
-use anyhow::{Result, ensure};
+use anyhow::ensure;
 use kube::{Api, Client};
 use serde_json::{Value, json};
 use swimlet_policy::{FencingStatus, NodeFence, NodeFenceStatus, NodeLivenessPolicy, Phase};
-use swimlet_rig::{ControlPlane, Node, eventually};
+use swimlet_rig::{Node, eventually};
 
 pub use self::bmc::{Bmcs, PASSWORD};
 pub use self::workload::{Kind, Turn, Workload, bound_claim};
@@ -27,22 +26,6 @@ pub const AGENTS: [&str; 4] = [
     "/usr/sbin/fence_redfish",
     "/usr/sbin/fence_vmware_rest",
 ];
-
-/// Runs kubectl as the admin. The arguments are separated by spaces.
-pub async fn kubectl(cluster: &ControlPlane, line: &str) -> Result<String> {
-    cluster.kubectl(&Vec::from_iter(line.split(' '))).await
-}
-
-/// Runs `kubectl apply`.
-pub async fn apply(cluster: &ControlPlane, object: &Value) -> Result<String> {
-    static NEXT: AtomicUsize = AtomicUsize::new(0);
-    let name = format!("object-{}.json", NEXT.fetch_add(1, Ordering::Relaxed));
-    let file = cluster.folder().join(name);
-    std::fs::write(&file, object.to_string())?;
-    cluster
-        .kubectl(&["apply", "-f", file.to_str().unwrap()])
-        .await
-}
 
 /// The volumes and mounts with which a container runs the machine's programs.
 #[must_use]
@@ -153,7 +136,7 @@ impl World {
         let values = format!("--set-json=fencer={fencer}");
         self.helm_upgrade(&[&values]).await;
         let rollout = format!("-n {NAMESPACE} rollout status deployment/swimlet-fencer");
-        kubectl(&self.control_plane, &rollout).await.unwrap();
+        self.kubectl(&rollout).await;
     }
 
     /// Starts both kinds of BMC for the workers on a new host, and stores their credentials.
@@ -170,7 +153,7 @@ impl World {
 
     /// Applies a [`policy`], and returns the check of its devices.
     pub async fn set_policy(&self, policy: &Value) -> FencingStatus {
-        apply(&self.control_plane, policy).await.unwrap();
+        self.apply(policy).await.unwrap();
         let policies = Api::<NodeLivenessPolicy>::all(self.client.clone());
         eventually(2 * SOON, "the devices to be checked", async || {
             let policy = policies.get("workers").await?;

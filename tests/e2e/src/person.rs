@@ -2,10 +2,23 @@
 
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
+use std::process::Stdio;
 
-use swimlet_rig::Component;
+use swimlet_rig::{Component, User};
+use tokio::process::Command;
 
 use crate::{Release, World};
+
+impl World {
+    /// A command that runs the plugin as the admin.
+    pub async fn plugin(&self, arguments: &[&str]) -> Command {
+        let kubeconfig = self.kubeconfig(&User::Admin).await.unwrap();
+        let mut plugin = Command::new(programs(self).join("kubectl-swimlet"));
+        plugin.env_clear().env("KUBECONFIG", kubeconfig);
+        plugin.args(arguments).stdin(Stdio::null());
+        plugin
+    }
+}
 
 /// A folder for an operator's `PATH`: kubectl, and swimlet as its plugin.
 pub fn programs(world: &World) -> PathBuf {

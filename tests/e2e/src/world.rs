@@ -1,5 +1,6 @@
 //! A cluster with swimlet on it, and what tests read from it.
 
+use std::ops::Deref;
 use std::process::Command;
 use std::time::Duration;
 
@@ -37,6 +38,15 @@ pub struct World {
     pub client: Client,
     /// The nodes that are expected to run an agent.
     pub nodes: Vec<Node>,
+}
+
+/// Lets tests call the cluster's methods, such as `kubectl`, on the world.
+impl Deref for World {
+    type Target = ControlPlane;
+
+    fn deref(&self) -> &ControlPlane {
+        &self.control_plane
+    }
 }
 
 impl World {

@@ -100,7 +100,7 @@ async fn upgrade_crds(world: &World) {
     let crds = Release::current().tree.join("daemonset/crds");
     let crds = crds.to_str().unwrap();
     let command = ["apply", "--server-side", "--force-conflicts", "-k", crds];
-    world.control_plane.kubectl(&command).await.unwrap();
+    world.kubectl(&command).await;
 }
 
 /// Waits until that many pods of a role have the working tree's image.
@@ -139,7 +139,7 @@ async fn set_update_strategy(world: &World, strategy: &str) {
         "-p",
         &patch,
     ];
-    world.control_plane.kubectl(&command).await.unwrap();
+    world.kubectl(&command).await;
 }
 
 async fn certificate_authority(world: &World) -> Value {

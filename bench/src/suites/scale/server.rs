@@ -36,12 +36,12 @@ pub(super) async fn install() -> Result<ControlPlane> {
     for folder in ["daemonset/crds", "daemonset/overlays/large"] {
         let folder = repository().join(folder);
         cluster
-            .kubectl(&["apply", "-k", &folder.to_string_lossy()])
+            .try_kubectl(&["apply", "-k", &folder.to_string_lossy()])
             .await?;
     }
     let enforce = r#"--patch={"data":{"mode":"enforce"}}"#;
     cluster
-        .kubectl(&[
+        .try_kubectl(&[
             "patch",
             "--namespace=swimlet-system",
             "configmap/swimlet",

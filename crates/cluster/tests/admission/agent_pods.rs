@@ -113,8 +113,8 @@ async fn an_aggregator_may_change_only_the_heartbeat_toleration_of_agent_pods() 
 /// Returns a pod of the shipped DaemonSet.
 async fn shipped_pod(cluster: &ControlPlane, name: &str) -> Value {
     let get = "get daemonset/swimlet-agent -n swimlet-system -o=jsonpath={.spec.template}";
-    let template = cluster.kubectl(&Vec::from_iter(get.split(' '))).await;
-    let template = serde_json::from_str(&template.unwrap()).unwrap();
+    let template = cluster.kubectl(get).await;
+    let template = serde_json::from_str(&template).unwrap();
     let place = json!({"metadata": {"name": name}, "spec": {"nodeName": "a"}});
     and(template, &place)
 }
@@ -126,7 +126,7 @@ async fn send(cluster: &ControlPlane, pod: &str, patch: &Value) -> Result<Value,
          -o=jsonpath={{.spec.tolerations}}",
         aggregator().username()
     );
-    match cluster.kubectl(&Vec::from_iter(command.split(' '))).await {
+    match cluster.try_kubectl(&command).await {
         Ok(tolerations) => Ok(serde_json::from_str(&tolerations).unwrap()),
         Err(error) => Err(error.to_string()),
     }

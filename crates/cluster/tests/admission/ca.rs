@@ -16,7 +16,7 @@ const NAME: &str = "swimlet-ca";
 async fn an_aggregator_may_create_only_the_objects_of_the_ca_and_the_history() {
     let cluster = control_plane().await;
     let delete = ["delete", "-n", NAMESPACE, "secret,configmap", NAME];
-    cluster.kubectl(&delete).await.unwrap();
+    cluster.kubectl(&delete).await;
     let client = clients(&cluster).await.main;
     let secrets: Api<Secret> = Api::namespaced(client.clone(), NAMESPACE);
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), NAMESPACE);

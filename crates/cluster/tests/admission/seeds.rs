@@ -38,8 +38,8 @@ async fn the_seeds_follow_the_aggregators_pods_and_are_restored() {
     };
 
     let get = "get deploy/swimlet-aggregator -n swimlet-system -o=jsonpath={.spec.template}";
-    let template = cluster.kubectl(&Vec::from_iter(get.split(' '))).await;
-    let template: Value = serde_json::from_str(&template.unwrap()).unwrap();
+    let template = cluster.kubectl(get).await;
+    let template: Value = serde_json::from_str(&template).unwrap();
     let params = PatchParams::default();
     for (name, phase, ips) in [
         ("evicted", "Failed", json!([{"ip": "10.0.0.9"}])),

@@ -148,7 +148,7 @@ async fn a_cluster_wide_event_is_recorded_on_the_leader_lease() {
         "-n",
         "swimlet-system",
     ];
-    let description = cluster.kubectl(&lease).await.unwrap();
+    let description = cluster.kubectl(&lease).await;
     assert!(
         description.contains("Circuit breaker minority tripped."),
         "{description}"

@@ -27,11 +27,6 @@ fn drill(kubeconfig: &Path, node: &str) -> Child {
         .unwrap()
 }
 
-async fn kubectl(cluster: &ControlPlane, command: &str) -> String {
-    let arguments = Vec::from_iter(command.split(' ').chain(["-n", NAMESPACE]));
-    cluster.kubectl(&arguments).await.unwrap()
-}
-
 /// Checks that the drill fails with these words and leaves nothing behind. Returns its standard output.
 async fn fails(cluster: &ControlPlane, drill: Child, words: &str) -> Vec<u8> {
     let output = drill.wait_with_output().unwrap();
@@ -40,7 +35,11 @@ async fn fails(cluster: &ControlPlane, drill: Child, words: &str) -> Vec<u8> {
         output.status.code() == Some(1) && said.contains(words),
         "{words}: {said}"
     );
-    let left = kubectl(cluster, &format!("get pods,services -o name -l {OURS}")).await;
+    let left = cluster
+        .kubectl(&format!(
+            "-n {NAMESPACE} get pods,services -o name -l {OURS}"
+        ))
+        .await;
     assert_eq!(left.trim(), "");
     output.stdout
 }
@@ -81,7 +80,7 @@ async fn drill_explains_each_refusal_and_removes_its_restricted_pods() {
     add_nodes(cluster, &pods).await;
     let restrict =
         "label --overwrite namespace swimlet-system pod-security.kubernetes.io/enforce=restricted";
-    kubectl(cluster, restrict).await;
+    cluster.kubectl(restrict).await;
     let is_restricted = async || {
         let run = [
             "run",
@@ -92,7 +91,7 @@ async fn drill_explains_each_refusal_and_removes_its_restricted_pods() {
             NAMESPACE,
         ];
         Ok(cluster
-            .kubectl(&run)
+            .try_kubectl(&run)
             .await
             .err()
             .filter(|error| error.to_string().contains("restricted")))
@@ -141,8 +140,8 @@ async fn drill_explains_each_refusal_and_removes_its_restricted_pods() {
     let rejected = json!({ "status": { "phase": "Failed", "reason": "OutOfpods" } });
     for client in &ours[1..] {
         let name = client.metadata.name.as_ref().unwrap();
-        let reject = format!("patch pod {name} --subresource=status -p {rejected}");
-        kubectl(cluster, &reject).await;
+        let reject = format!("-n {NAMESPACE} patch pod {name} --subresource=status -p {rejected}");
+        cluster.kubectl(&reject).await;
     }
     fails(cluster, running, "no client can run; on control: OutOfpods").await;
 }

@@ -6,7 +6,7 @@ use std::process::Stdio;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::{Value, json};
-use swimlet_rig::{Component, ControlPlane, Options, User};
+use swimlet_rig::{ControlPlane, Options, User, kubectl_command};
 use temp_dir::TempDir;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
@@ -67,15 +67,6 @@ impl Lab {
     }
 }
 
-fn kubectl(kubeconfig: &Path) -> Command {
-    let mut kubectl = Command::from(Component::Kubectl.command().unwrap());
-    kubectl
-        .arg("--kubeconfig")
-        .arg(kubeconfig)
-        .kill_on_drop(true);
-    kubectl
-}
-
 /// Runs a command that needs permissions, and returns its error message if it fails.
 async fn swimlet(kubeconfig: &Path, flags: &[&str]) -> Result<(), String> {
     let mut swimlet = Command::new(env!("CARGO_BIN_EXE_swimlet"));
@@ -91,7 +82,7 @@ async fn swimlet(kubeconfig: &Path, flags: &[&str]) -> Result<(), String> {
 
 /// Follows the manual's steps, on a free port.
 async fn through_proxy(kubeconfig: &Path) -> Result<(), String> {
-    let mut proxy = kubectl(kubeconfig);
+    let mut proxy = kubectl_command(kubeconfig).unwrap();
     let mut proxy = proxy
         .args(["proxy", "--port=0"])
         .stdout(Stdio::piped())
@@ -105,7 +96,8 @@ async fn through_proxy(kubeconfig: &Path) -> Result<(), String> {
         ("set-cluster", &*server),
         ("set-context", "--cluster=proxy"),
     ] {
-        let output = kubectl(&file)
+        let output = kubectl_command(&file)
+            .unwrap()
             .args(["config", verb, "proxy", flag])
             .output()
             .await;
@@ -179,7 +171,8 @@ async fn the_plugin_works_where_kubectl_does_or_names_a_way_round() {
     for (name, mut entry, user, cause) in shapes(&lab, &cluster).await {
         entry["server"] = server.clone();
         let file = lab.kubeconfig(name, &entry, &user);
-        let output = kubectl(&file)
+        let output = kubectl_command(&file)
+            .unwrap()
             .args(["get", "--raw=/api/v1/nodes"])
             .output()
             .await

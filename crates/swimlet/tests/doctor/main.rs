@@ -85,8 +85,7 @@ async fn doctor_reads_all_pods_and_tries_a_heartbeat_request_without_a_change() 
         "rolebinding anna --role=swimlet-cli --namespace=swimlet-system",
     ] {
         let command = format!("create {binding} --serviceaccount=default:anna");
-        let arguments: Vec<_> = command.split(' ').collect();
-        cluster.kubectl(&arguments).await.unwrap();
+        cluster.kubectl(&command).await;
     }
     let not_allowed = (DRY_RUN, "unknown", "not allowed to impersonate");
     finds(&anna, &[unknown("brief outages"), no_webhook, not_allowed]).await;
@@ -94,8 +93,7 @@ async fn doctor_reads_all_pods_and_tries_a_heartbeat_request_without_a_change() 
     // Like the policy of 0.2.0, this one has no variable for heartbeat requests.
     let old = r#"{"spec":{"variables":null,"validations":[{"expression":"false"}]}}"#;
     let patch = format!("patch validatingadmissionpolicy swimlet-nodes --type=merge -p {old}");
-    let arguments: Vec<_> = patch.split(' ').collect();
-    cluster.kubectl(&arguments).await.unwrap();
+    cluster.kubectl(&patch).await;
     finds(&anna, &[("admission policy", "odd", "older release")]).await;
 
     // Its Service does not exist, and it applies to the aggregator alone.

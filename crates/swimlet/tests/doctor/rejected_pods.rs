@@ -13,10 +13,6 @@ const POLICY: &str = concat!(
 const GUIDE: &str = include_str!("../../../../docs/start.md");
 const DENIAL: &str = "host ports are not allowed";
 
-async fn kubectl(cluster: &ControlPlane, command: &str) -> anyhow::Result<String> {
-    cluster.kubectl(&Vec::from_iter(command.split(' '))).await
-}
-
 /// The guide's code block that starts with `start`.
 fn block(start: &str) -> &'static str {
     let blocks = GUIDE
@@ -32,7 +28,7 @@ async fn until_denied(cluster: &ControlPlane, namespace: &str, is_denied: bool) 
     let pod = json!({ "spec": { "containers": [{ "name": "c", "image": "a", "ports": ports }] } });
     let run = format!("run probe -n {namespace} --image=a --dry-run=server --overrides={pod}");
     let applies = eventually(SOON, "the policy to apply", async || {
-        let denial = kubectl(cluster, &run).await.err();
+        let denial = cluster.try_kubectl(&run).await.err();
         let was_denied = denial.is_some_and(|error| error.to_string().contains(DENIAL));
         Ok((was_denied == is_denied).then_some(()))
     });
@@ -75,12 +71,10 @@ async fn doctor_quotes_the_rejection_until_the_guides_exception_is_made() {
         "patch {binding} --type=merge -p {}",
         json!({ "spec": exception })
     );
-    kubectl(cluster, &patch).await.unwrap();
+    cluster.kubectl(&patch).await;
     until_denied(cluster, "swimlet-system", false).await;
     let restart = block("kubectl -n swimlet-system rollout restart");
-    kubectl(cluster, &restart["kubectl ".len()..])
-        .await
-        .unwrap();
+    cluster.kubectl(&restart["kubectl ".len()..]).await;
     let cleared = eventually(SOON, "the findings to clear", async || {
         let output = finds(&admin, &[]).await;
         Ok((!output.contains("pod creation")).then_some(()))

@@ -81,7 +81,7 @@ async fn the_printed_command_shortens_kube_proxys_pings(stage: &Stage) {
         variables,
     ];
     assert_eq!(
-        stage.cluster.kubectl(&get).await.unwrap(),
+        stage.cluster.kubectl(&get).await,
         "NODE_NAME= HTTP2_READ_IDLE_TIMEOUT_SECONDS=2 HTTP2_PING_TIMEOUT_SECONDS=3 "
     );
     let after = stage.report(&["n1"]).await;
@@ -90,7 +90,10 @@ async fn the_printed_command_shortens_kube_proxys_pings(stage: &Stage) {
 }
 
 async fn operators_get_no_number(stage: &Stage) {
-    stage.kubectl("create namespace longhorn-system").await;
+    stage
+        .cluster
+        .kubectl("create namespace longhorn-system")
+        .await;
     stage.apply_file("operator-pods.yaml").await;
     stage.make_scheduled_pods_ready().await;
     let report = stage.report(&[VICTIM]).await;
@@ -183,7 +186,7 @@ async fn the_controllers_behave_as_predicted(stage: &Stage) {
         "lastTransitionTime": k8s_openapi::jiff::Timestamp::now() }] });
     stage.set_status_on_victim(&not_ready).await;
     let taint = format!("taint node {VICTIM} example.org/lost:NoExecute");
-    stage.kubectl(&taint).await;
+    stage.cluster.kubectl(&taint).await;
     stage.until_job("eight", is_failing).await;
     for (job, active, terminating) in [("strict", 0, 1), ("gang", 1, 1), ("eight-tolerant", 0, 8)] {
         stage.until_job(job, counts(active, terminating)).await;
@@ -192,7 +195,7 @@ async fn the_controllers_behave_as_predicted(stage: &Stage) {
     // Kubernetes does not try again, although the webhook is gone while the Jobs wait out their back-off.
     stage.until_eviction_was_tried("app=guarded", 5).await;
     let unguard = "delete validatingwebhookconfiguration guard";
-    stage.kubectl(unguard).await;
+    stage.cluster.kubectl(unguard).await;
     stage.until_job("plain", counts(1, 1)).await;
     stage.finish_pending_pods("plain").await;
     let is_held_up = |status: &JobStatus| {

@@ -49,11 +49,6 @@ impl Stage {
         stage
     }
 
-    pub(crate) async fn kubectl(&self, line: &str) {
-        let arguments = Vec::from_iter(line.split(' '));
-        self.cluster.kubectl(&arguments).await.unwrap();
-    }
-
     pub(crate) async fn apply_file(&self, name: &str) {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/impact");
         self.create(&folder.join(name)).await;
@@ -68,7 +63,7 @@ impl Stage {
 
     async fn create(&self, file: &Path) {
         let arguments = ["create", "--validate=false", "-f", file.to_str().unwrap()];
-        self.cluster.kubectl(&arguments).await.unwrap();
+        self.cluster.kubectl(&arguments).await;
     }
 
     /// Runs a command as the admin. It must succeed.
@@ -165,7 +160,7 @@ impl Stage {
     pub(crate) async fn until_deletion_is_refused(&self, labels: &str) {
         let refused = eventually(SOON, "the webhook", async || {
             let dry_run = ["delete", "pods", "--dry-run=server", "-l", labels];
-            Ok(self.cluster.kubectl(&dry_run).await.err())
+            Ok(self.cluster.try_kubectl(&dry_run).await.err())
         });
         let error = refused.await.unwrap().to_string();
         assert!(error.contains("failed calling webhook"), "{error}");

@@ -32,7 +32,7 @@ impl ControlPlane {
         let manifest = manifest.to_string_lossy();
         let server = format!("--server=https://{}", self.address_of(self.first_server()));
         let create = ["create", "--validate=false", &server, "-f", &manifest];
-        self.kubectl(&create).await.map(drop)
+        self.try_kubectl(&create).await.map(drop)
     }
 
     /// Starts HAProxy in front of the API servers.

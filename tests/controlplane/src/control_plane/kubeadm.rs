@@ -78,7 +78,7 @@ impl ControlPlane {
         fs::write(self.ca_file(), authority)?;
 
         let patch = format!("--patch={}", json!({ "data": { "Corefile": COREFILE } }));
-        self.kubectl(&["-n=kube-system", "patch", "configmap/coredns", &patch])
+        self.try_kubectl(&["-n=kube-system", "patch", "configmap/coredns", &patch])
             .await?;
         self.wait_node_ready(&node).await
     }

@@ -42,8 +42,7 @@ impl Controllers {
             "create role controller --verb=get,list,watch,create,update --resource=configmaps,leases",
             "create rolebinding controller --role=controller --group=system:serviceaccounts:default",
         ] {
-            let words: Vec<_> = command.split(' ').collect();
-            world.control_plane.kubectl(&words).await.unwrap();
+            world.kubectl(command).await;
         }
         for (node, kind) in world
             .nodes
@@ -53,7 +52,7 @@ impl Controllers {
             let name = pod_name(node, kind);
             // With an account of its own, the audit log tells its watch from those of the others.
             let account = ["create", "serviceaccount", &name];
-            world.control_plane.kubectl(&account).await.unwrap();
+            world.kubectl(&account).await;
             let pod = json!({
                 "metadata": { "name": name },
                 "spec": {

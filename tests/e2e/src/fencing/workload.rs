@@ -9,7 +9,7 @@ use kube::api::{Api, ListParams};
 use serde_json::{Value, json};
 use swimlet_rig::{BUSYBOX_IMAGE, CSI_DRIVER, Node, eventually};
 
-use super::{apply, on_hosts};
+use super::on_hosts;
 use crate::world::is_ready;
 use crate::{SOON, World};
 
@@ -78,7 +78,7 @@ impl Workload {
         }});
         objects.push(controller(kind, name, pod));
         let list = json!({"apiVersion": "v1", "kind": "List", "items": objects});
-        apply(&world.control_plane, &list).await.unwrap();
+        world.apply(&list).await.unwrap();
         Self::named(world, name)
     }
 

@@ -114,7 +114,7 @@ impl World {
         }
         if let Some(file) = &release.prerequisite {
             let apply = ["apply", "-f", file.to_str().unwrap()];
-            self.control_plane.kubectl(&apply).await.unwrap();
+            self.kubectl(&apply).await;
         }
         // With enough control-plane nodes, the chart must put the aggregators there unaided.
         let last_place = self.node(self.nodes[AGGREGATORS - 1].name()).await.unwrap();
@@ -132,7 +132,7 @@ impl World {
         .unwrap();
         self.cordon_workers(false).await;
         let with_agent = ["get", "nodes", "-o=name", "-l=swimlet.dev/agent!=false"];
-        let with_agent = self.control_plane.kubectl(&with_agent).await.unwrap();
+        let with_agent = self.kubectl(&with_agent).await;
         eventually(3 * SOON, "the agents to be ready", async || {
             let pods = self.pods(Role::Agent).await?;
             let are_created = !pods.is_empty() || with_agent.is_empty();
@@ -158,6 +158,13 @@ impl World {
         let upgrade = ["upgrade", "swimlet", "daemonset", "-n", NAMESPACE];
         let arguments = [&upgrade[..], &["--reuse-values"], flags].concat();
         self.helm(Release::current(), &arguments).await;
+    }
+
+    /// Waits for the rollout of one of swimlet's workloads, such as `daemonset/swimlet-agent`.
+    pub async fn wait_rollout(&self, workload: &str, deadline: Duration) {
+        let status = format!("-n {NAMESPACE} rollout status --timeout=20s {workload}");
+        let is_done = async || self.try_kubectl(&status).await.map(Some);
+        eventually(deadline, workload, is_done).await.unwrap();
     }
 
     /// Keeps new aggregators off all but the first three nodes, so that a test knows which nodes

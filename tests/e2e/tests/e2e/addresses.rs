@@ -20,7 +20,7 @@ fn ip(node: &Node, arguments: &str) {
 async fn hold(world: &World, node: &Node, suffix: &str) {
     let annotation = format!("swimlet.dev/hold{suffix}");
     let annotate = ["annotate", "node", node.name(), &annotation];
-    world.control_plane.kubectl(&annotate).await.unwrap();
+    world.kubectl(&annotate).await;
 }
 
 /// The node dies first, because its kubelet would restore the InternalIP.
@@ -33,7 +33,7 @@ pub(crate) async fn external_ip_only(world: World) -> World {
     let patch = json!({ "status": { "addresses": addresses } }).to_string();
     let status = ["--subresource=status", "--type=merge", "-p", &patch];
     let command = [&["patch", "node", dead.name()], status.as_slice()].concat();
-    world.control_plane.kubectl(&command).await.unwrap();
+    world.kubectl(&command).await;
     hold(&world, &dead, "-").await;
     world.wait_unreachable(dead.name()).await;
     world.revive(&dead).await;

@@ -1,12 +1,10 @@
 //! Upgrades of the chart with other values.
 
-use std::process::Command;
-
 use anyhow::ensure;
 use serde_json::{Value, json};
-use swimlet_e2e::{Ledger, Mode, NAMESPACE, SOON, Setup, World, programs};
+use swimlet_e2e::{Ledger, Mode, SOON, Setup, World};
 use swimlet_protocol::Role;
-use swimlet_rig::{DeadConnections, User, eventually};
+use swimlet_rig::{DeadConnections, eventually};
 
 pub(crate) async fn cluster() -> World {
     let mut setup = Setup::new(5, 3);
@@ -63,28 +61,15 @@ pub(crate) async fn upgrade(world: &World, values: Value, flags: &[&str]) {
     let values = format!("--set-json={values}");
     world.helm_upgrade(&[&[&*values], flags].concat()).await;
     for workload in ["deployment/swimlet-aggregator", "daemonset/swimlet-agent"] {
-        let status = [
-            "-n",
-            NAMESPACE,
-            "rollout",
-            "status",
-            "--timeout=20s",
-            workload,
-        ];
-        let is_done = async || world.control_plane.kubectl(&status).await.map(Some);
-        eventually(5 * SOON, workload, is_done).await.unwrap();
+        world.wait_rollout(workload, 5 * SOON).await;
     }
 }
 
 /// Waits until `doctor` finds all aggregators, a leader, every agent and every kubelet port.
 async fn mesh_is_whole(world: &World) {
-    let kubeconfig = world.control_plane.kubeconfig(&User::Admin).await.unwrap();
-    let mut doctor = Command::new(programs(world).join("kubectl-swimlet"));
-    doctor
-        .args(["doctor", "-o", "json"])
-        .env("KUBECONFIG", kubeconfig);
+    let mut doctor = world.plugin(&["doctor", "-o", "json"]).await;
     eventually(3 * SOON, "doctor to find the mesh whole", async || {
-        let found: Value = serde_json::from_slice(&doctor.output()?.stdout)?;
+        let found: Value = serde_json::from_slice(&doctor.output().await?.stdout)?;
         let checks = found["checks"].as_array().unwrap();
         for name in [
             "aggregators",

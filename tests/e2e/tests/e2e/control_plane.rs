@@ -131,7 +131,7 @@ pub(crate) async fn brief_unplug(world: World) -> World {
             "--port=80",
         ],
     ] {
-        world.control_plane.kubectl(command).await.unwrap();
+        world.kubectl(command).await;
     }
     let slices = Api::<EndpointSlice>::namespaced(world.client.clone(), "default");
     let has_endpoint = async || {

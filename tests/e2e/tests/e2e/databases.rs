@@ -9,7 +9,6 @@ use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
 use kube::Api;
 use swimlet_e2e::connections::{App, Protocol, Trial, Workload, cleaner_flags, wait_for_cleaners};
-use swimlet_e2e::fencing::kubectl;
 use swimlet_e2e::{Ledger, Mode, SOON, Setup, World, is_ready};
 use swimlet_protocol::Role;
 use swimlet_rig::{Node, eventually, holds};
@@ -130,7 +129,7 @@ async fn connect(world: &World, node: &Node) -> Trial {
 async fn start_database(world: &World, node: &Node) -> String {
     let name = App::server(world, node.name(), PROTOCOLS).await.name;
     let label = format!("label --overwrite pod {name} cnpg.io/podRole=instance");
-    kubectl(&world.control_plane, &label).await.unwrap();
+    world.kubectl(&label).await;
     let is_named = async || {
         let page = plugin(world, &["explain", node.name()]).await;
         anyhow::ensure!(page.contains(&format!("default/{name} waits")), "{page}");

@@ -7,7 +7,6 @@ use std::time::Duration;
 use anyhow::Result;
 use serde_json::json;
 use swimlet_e2e::connections::{cleaner_flags, wait_for_cleaners};
-use swimlet_e2e::fencing::{apply, kubectl};
 use swimlet_e2e::{Mode, SOON, Setup, World};
 use swimlet_rig::{BUSYBOX_IMAGE, Node, eventually};
 
@@ -41,7 +40,7 @@ pub(crate) async fn install(world: &World) {
     }});
     let set = json!({"apiVersion": "apps/v1", "kind": "DaemonSet", "metadata": {"name": "echo"},
         "spec": {"selector": {"matchLabels": labels}, "template": pod}});
-    apply(&world.control_plane, &set).await.unwrap();
+    world.apply(&set).await.unwrap();
 }
 
 /// Waits until the server on `node` answers, and returns its address.
@@ -49,7 +48,7 @@ pub(crate) async fn address(world: &World, node: &Node) -> SocketAddr {
     let pod = format!("-l app=echo --field-selector=spec.nodeName={}", node.name());
     let get = format!("get pods {pod} -o jsonpath={{.items[0].status.podIP}}");
     let answers = eventually(2 * SOON, &pod, async || {
-        let address = SocketAddr::new(kubectl(&world.control_plane, &get).await?.parse()?, PORT);
+        let address = SocketAddr::new(world.try_kubectl(&get).await?.parse()?, PORT);
         connect(node, address).map(|_| Some(address))
     });
     answers.await.unwrap()

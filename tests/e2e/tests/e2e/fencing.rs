@@ -1,6 +1,5 @@
 //! Fencing, with sushy-tools and with `ipmi_sim` behind a real fence agent.
 
-use std::process::Stdio;
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -9,7 +8,7 @@ use k8s_openapi::api::storage::v1::VolumeAttachment;
 use kube::api::{Api, ListParams};
 use serde_json::{Value, json};
 use swimlet_e2e::fencing::{self, Kind, PASSWORD, TAINT, Workload, agent_method, is_tainted};
-use swimlet_e2e::{Mode, NAMESPACE, Release, SOON, Setup, World, programs};
+use swimlet_e2e::{Mode, NAMESPACE, Release, SOON, Setup, World};
 use swimlet_policy::{NodeFence, NodeFenceStatus, Phase};
 use swimlet_rig::{CSI_DRIVER, Node, User, eventually, holds};
 use tokio::time::Instant;
@@ -45,14 +44,6 @@ pub(crate) async fn cluster_with_agents_image() -> World {
     Workload::create(&world, Kind::StatefulSet, "db", &WORKERS).await;
     world.install_fencer_with(json!({"image": image})).await;
     world
-}
-
-async fn kubectl(world: &World, line: &str) -> anyhow::Result<String> {
-    fencing::kubectl(&world.control_plane, line).await
-}
-
-async fn apply(world: &World, object: &Value) -> anyhow::Result<String> {
-    fencing::apply(&world.control_plane, object).await
 }
 
 fn policy(method: Value, mode: &str, power_on: &str) -> Value {
@@ -110,12 +101,11 @@ async fn returns(world: &World, node: &Node) {
 }
 
 async fn kill_fencers(world: &World) {
-    kubectl(
-        world,
-        &format!("-n {NAMESPACE} delete pods -l {FENCERS} --grace-period=0 --force"),
-    )
-    .await
-    .unwrap();
+    world
+        .kubectl(&format!(
+            "-n {NAMESPACE} delete pods -l {FENCERS} --grace-period=0 --force"
+        ))
+        .await;
 }
 
 pub(crate) async fn crash(world: World) -> World {
@@ -182,21 +172,17 @@ pub(crate) async fn cut_off(world: World) -> World {
         blocked(Phase::Pending, "the BMC's system is").await;
         bmcs.store_secrets(&world.client, "", "wrong").await;
         blocked(Phase::Pending, "rejected the credentials").await;
-        apply(
-            &world,
-            &policy(bmcs.redfish_method(0), "Observe", "AfterPowerOff"),
-        )
-        .await
-        .unwrap();
+        world
+            .apply(&policy(bmcs.redfish_method(0), "Observe", "AfterPowerOff"))
+            .await
+            .unwrap();
         bmcs.store_secrets(&world.client, "", PASSWORD).await;
         blocked(Phase::Pending, "WouldPowerOff").await;
         bmcs.set_fault(node.name(), "PoweringOff");
-        apply(
-            &world,
-            &policy(bmcs.redfish_method(0), "Enforce", "AfterPowerOff"),
-        )
-        .await
-        .unwrap();
+        world
+            .apply(&policy(bmcs.redfish_method(0), "Enforce", "AfterPowerOff"))
+            .await
+            .unwrap();
         blocked(Phase::PoweringOff, "PowerOffTimedOut").await;
 
         kill_fencers(&world).await;
@@ -213,7 +199,7 @@ pub(crate) async fn workloads(world: World) -> World {
     let bmcs = world.start_bmcs("bmc-workloads").await;
     bmcs.serve(world.workers(), async {
         let policy = policy(bmcs.redfish_method(0), "Enforce", "AfterPowerOff");
-        apply(&world, &policy).await.unwrap();
+        world.apply(&policy).await.unwrap();
         let (_, node) = database(&world, None).await;
         let (spare, mut workloads) = (world.nodes[2].name(), Vec::new());
         for (kind, name) in [
@@ -255,7 +241,7 @@ pub(crate) async fn workloads(world: World) -> World {
         let created = created.unwrap().len();
         assert_eq!(created, workloads.len(), "a replacement was deleted");
         let delete = "delete statefulset/disk deployment/web job/batch --cascade=foreground";
-        kubectl(&world, delete).await.unwrap();
+        world.kubectl(delete).await;
     })
     .await;
     world
@@ -269,7 +255,7 @@ async fn a_second_attachment_is_refused(world: &World, volume: &str, node: &str)
         "metadata": {"name": "second"},
         "spec": {"attacher": CSI_DRIVER, "nodeName": node, "source": {"persistentVolumeName": volume}},
     });
-    apply(world, &second).await.unwrap();
+    world.apply(&second).await.unwrap();
     let attachments = Api::<VolumeAttachment>::all(world.client.clone());
     eventually(SOON, "the attachment to fail", async || {
         let status = attachments.get("second").await?.status;
@@ -277,9 +263,7 @@ async fn a_second_attachment_is_refused(world: &World, volume: &str, node: &str)
     })
     .await
     .unwrap();
-    kubectl(world, "delete volumeattachment second")
-        .await
-        .unwrap();
+    world.kubectl("delete volumeattachment second").await;
 }
 
 /// The agents run in the fencer's pod: without root, and on a read-only file system.
@@ -343,7 +327,7 @@ pub(crate) async fn false_proof(world: World) -> World {
         let (pod, node) = database(&world, None).await;
         let taint = async |suffix| {
             let command = format!("taint node {} {SHUTDOWN}{suffix}", node.name());
-            kubectl(&world, &command).await.unwrap();
+            world.kubectl(&command).await;
         };
         taint("").await;
         bmcs.report(node.name(), false);
@@ -411,9 +395,7 @@ pub(crate) async fn operator(world: World) -> World {
 
         assert!(plugin(&world, &["unfence", node.name()]).await);
         world.wait_untainted(&node).await;
-        kubectl(&world, &format!("delete node {}", node.name()))
-            .await
-            .unwrap();
+        world.kubectl(&format!("delete node {}", node.name())).await;
         let fences = Api::<NodeFence>::all(world.client.clone());
         let gone = async || Ok(fences.get_opt(node.name()).await?.is_none().then_some(()));
         eventually(SOON, "the fence to go with its Node", gone)
@@ -427,18 +409,8 @@ pub(crate) async fn operator(world: World) -> World {
 }
 
 async fn plugin(world: &World, arguments: &[&str]) -> bool {
-    let kubeconfig = world.control_plane.kubeconfig(&User::Admin).await.unwrap();
-    let mut command = tokio::process::Command::new(programs(world).join("kubectl-swimlet"));
-    command
-        .args(arguments)
-        .env_clear()
-        .env("KUBECONFIG", kubeconfig);
-    command
-        .stdin(Stdio::null())
-        .status()
-        .await
-        .unwrap()
-        .success()
+    let mut plugin = world.plugin(arguments).await;
+    plugin.status().await.unwrap().success()
 }
 
 /// The API server rejects contradictory policies, and anything that the fencer has no need to do.
@@ -468,7 +440,7 @@ pub(crate) async fn admission(world: World) -> World {
             "Never",
         );
         *invalid.pointer_mut(pointer).unwrap() = value;
-        let error = format!("{:#}", apply(&world, &invalid).await.unwrap_err());
+        let error = format!("{:#}", world.apply(&invalid).await.unwrap_err());
         assert!(error.contains(words), "{error}");
     }
     database(&world, None).await;
@@ -488,7 +460,8 @@ pub(crate) async fn admission(world: World) -> World {
         ("delete node node-4", "cannot delete resource"),
         ("-n swimlet-system get secret swimlet-ca", "forbidden"),
     ] {
-        let error = kubectl(&world, &format!("--as={fencer} {request}"))
+        let error = world
+            .try_kubectl(&format!("--as={fencer} {request}"))
             .await
             .unwrap_err();
         assert!(format!("{error:#}").contains(words), "{request}: {error:#}");

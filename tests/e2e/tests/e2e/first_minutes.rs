@@ -5,7 +5,6 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::ByteString;
 use serde_json::{Value, json};
-use swimlet_e2e::fencing::{self, apply};
 use swimlet_e2e::{Ledger, Mode, NAMESPACE, Release, SOON, Setup, World};
 use swimlet_rig::{User, eventually};
 use tokio::process::Command;
@@ -30,12 +29,14 @@ pub(crate) async fn cluster() -> World {
     for (kind, spec) in [("Policy", policy), ("PolicyBinding", binding)] {
         let object = json!({"apiVersion": "admissionregistration.k8s.io/v1",
             "kind": format!("ValidatingAdmission{kind}"), "metadata": {"name": "no-ca"}, "spec": spec});
-        apply(&world.control_plane, &object).await.unwrap();
+        world.apply(&object).await.unwrap();
     }
     let early_doctor = async {
         let found = finds(&world, "aggregators", "the aggregator is starting").await;
         eprintln!("{found:#}");
-        kubectl(&world, "delete validatingadmissionpolicybinding no-ca").await;
+        world
+            .kubectl("delete validatingadmissionpolicybinding no-ca")
+            .await;
     };
     tokio::join!(
         world.install(Release::current(), Mode::Enforce),
@@ -55,7 +56,7 @@ pub(crate) async fn firewall(world: World) -> World {
         "rolebinding anna --role=swimlet-cli --namespace=swimlet-system",
     ] {
         let command = format!("create {binding} --serviceaccount=default:anna");
-        kubectl(&world, &command).await;
+        world.kubectl(&command).await;
     }
     for node in world.places() {
         node.block_remote_tcp(ADMIN_PORT).unwrap();
@@ -107,7 +108,7 @@ pub(crate) async fn mutating_webhook(world: World) -> World {
                 "resources": ["nodes/status"]}],
         }],
     });
-    apply(&world.control_plane, &configuration).await.unwrap();
+    world.apply(&configuration).await.unwrap();
     let warning = finds(&world, "node webhooks", "overcommit/nodes.swimlet.test").await;
 
     let node = world.victim(0);
@@ -124,40 +125,42 @@ pub(crate) async fn mutating_webhook(world: World) -> World {
     let advice = warning["next"].as_str().unwrap();
     let condition: Value = serde_saphyr::from_str(&advice[advice.find('{').unwrap()..]).unwrap();
     configuration["webhooks"][0]["matchConditions"] = json!([condition]);
-    apply(&world.control_plane, &configuration).await.unwrap();
+    world.apply(&configuration).await.unwrap();
     world.wait_unreachable(node.name()).await;
     prints(&world, &User::Admin, "status", "Working: 1 of 5 nodes down").await;
     let page = prints(&world, &User::Admin, "doctor", "ok writes").await;
     assert!(!page.contains("node webhooks"), "{page}");
-    kubectl(&world, "delete mutatingwebhookconfiguration overcommit").await;
+    world
+        .kubectl("delete mutatingwebhookconfiguration overcommit")
+        .await;
     world.revive(&node).await;
     world
 }
 
 pub(crate) async fn accounts(world: World) -> World {
     let ledger = Ledger::open(&world);
-    kubectl(&world, "delete clusterrolebinding swimlet-aggregator").await;
+    world
+        .kubectl("delete clusterrolebinding swimlet-aggregator")
+        .await;
     let found = finds(&world, "bindings", "ClusterRoleBinding swimlet-aggregator").await;
     assert!(found["next"].to_string().contains("helm upgrade"));
     world.helm_upgrade(&[]).await;
     prints(&world, &User::Admin, "status", "State Working").await;
 
     let both = "swimlet-agent swimlet-aggregator";
-    kubectl(
-        &world,
-        &format!("-n {NAMESPACE} delete serviceaccounts {both}"),
-    )
-    .await;
+    world
+        .kubectl(&format!("-n {NAMESPACE} delete serviceaccounts {both}"))
+        .await;
     world.helm_upgrade(&[]).await;
     let replaced = "younger than their pods: swimlet-agent, swimlet-aggregator";
     prints(&world, &User::Admin, "doctor", "FAILED service accounts").await;
     let found = finds(&world, "service accounts", replaced).await;
     // The tests' helpers expect the aggregators on the first three nodes.
     for node in world.nodes.iter().skip(world.places().len()) {
-        kubectl(&world, &format!("cordon {}", node.name())).await;
+        world.kubectl(&format!("cordon {}", node.name())).await;
     }
     let (cure, _) = found["next"].as_str().unwrap().split_once('#').unwrap();
-    kubectl(&world, cure["kubectl".len()..].trim()).await;
+    world.kubectl(cure["kubectl".len()..].trim()).await;
     eventually(5 * SOON, "the finding to clear", async || {
         let page = plugin(&world, &User::Admin, "doctor").await?;
         ensure!(
@@ -170,10 +173,6 @@ pub(crate) async fn accounts(world: World) -> World {
     .unwrap();
     ledger.check(&world, &[]);
     world
-}
-
-async fn kubectl(world: &World, line: &str) {
-    fencing::kubectl(&world.control_plane, line).await.unwrap();
 }
 
 /// Returns what the plugin prints, without its line breaks.

@@ -14,7 +14,7 @@ use swimlet_rig::{User, repository};
 use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 
-use workloads::{SPARE, VICTIM, WORKLOADS, kubectl, lease_holder};
+use workloads::{SPARE, VICTIM, WORKLOADS, lease_holder};
 
 /// An outage may differ from its estimate by half, and by at most this.
 const TOLERANCE_MAX_S: u64 = 15;
@@ -144,7 +144,7 @@ async fn compare(
         sleep(Duration::from_secs(1)).await;
     }
     eprintln!("{column}:\n  predicted {predicted:?}\n  measured  {measured:?}");
-    let pods = kubectl(world, "get pods -o wide").await;
+    let pods = world.kubectl("get pods -o wide").await;
     assert!(predicted.keys().eq(measured.keys()), "{pods}");
     for (name, predicted) in predicted {
         let agrees = match (predicted, measured[&name]) {

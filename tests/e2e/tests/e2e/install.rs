@@ -16,12 +16,6 @@ use crate::chart;
 /// Longer than the eviction would take if a request wrote its bare generation.
 const BEYOND_AN_EVICTION: Duration = Duration::from_secs(6);
 
-/// Runs a command whose arguments contain no spaces.
-async fn kubectl(world: &World, command: &str) -> String {
-    let arguments = Vec::from_iter(command.split(' '));
-    world.control_plane.kubectl(&arguments).await.unwrap()
-}
-
 /// A cluster in which a namespace without a label forbids the host network.
 async fn under_baseline_pod_security() -> World {
     let mut setup = Setup::new(4, 1);
@@ -37,7 +31,7 @@ async fn under_baseline_pod_security() -> World {
         "--dry-run=server",
         host_network,
     ];
-    let refusal = world.control_plane.kubectl(&run).await.unwrap_err();
+    let refusal = world.try_kubectl(&run).await.unwrap_err();
     assert!(
         refusal.to_string().contains("violates PodSecurity"),
         "{refusal}"
@@ -49,17 +43,15 @@ async fn under_baseline_pod_security() -> World {
 pub(crate) async fn without_dns() -> World {
     let world = under_baseline_pod_security().await;
     let nowhere = json!({"spec": {"template": {"spec": {"nodeSelector": {"no": "node"}}}}});
-    kubectl(
-        &world,
-        &format!("-n kube-system patch daemonset coredns -p {nowhere}"),
-    )
-    .await;
-    eventually(2 * SOON, "CoreDNS to stop", async || {
-        let pods = kubectl(
-            &world,
-            "-n kube-system get pods -l k8s-app=kube-dns -o name",
-        )
+    world
+        .kubectl(&format!(
+            "-n kube-system patch daemonset coredns -p {nowhere}"
+        ))
         .await;
+    eventually(2 * SOON, "CoreDNS to stop", async || {
+        let pods = world
+            .kubectl("-n kube-system get pods -l k8s-app=kube-dns -o name")
+            .await;
         Ok(pods.trim().is_empty().then_some(()))
     })
     .await
@@ -85,7 +77,7 @@ pub(crate) async fn tainted_node(world: World) -> World {
         "taint node {} example.test/dedicated:NoExecute",
         node.name()
     );
-    kubectl(&world, &taint).await;
+    world.kubectl(&taint).await;
     let pod = world.pod(Role::Agent, &node).await.unwrap();
     let tolerations = json!(pod.spec.as_ref().unwrap().tolerations).to_string();
     assert!(!tolerations.contains(HEARTBEAT_TOLERATION), "{tolerations}");
@@ -93,7 +85,7 @@ pub(crate) async fn tainted_node(world: World) -> World {
     let user = User::service_account(NAMESPACE, "swimlet-aggregator").username();
     let (name, patch) = (pod.name_any(), request_patch(&pod).unwrap());
     let request = format!("-n {NAMESPACE} patch pod {name} --as={user} --type=json -p {patch}");
-    kubectl(&world, &request).await;
+    world.kubectl(&request).await;
     eventually(SOON, "the kubelet's echo", async || {
         let status = world.pod(Role::Agent, &node).await?.status;
         let observed = status.and_then(|it| it.observed_generation);
@@ -106,7 +98,7 @@ pub(crate) async fn tainted_node(world: World) -> World {
     })
     .await
     .unwrap();
-    kubectl(&world, &format!("{taint}-")).await;
+    world.kubectl(&format!("{taint}-")).await;
     world
 }
 
@@ -116,10 +108,10 @@ pub(crate) async fn force_replace(world: World) -> World {
     let (ca, version) = stored_ca(&world).await;
     // The new aggregators must stay off the node that fails later.
     let worker = world.victim(0);
-    kubectl(&world, &format!("cordon {}", worker.name())).await;
+    world.kubectl(&format!("cordon {}", worker.name())).await;
     let values = json!({"aggregator": {"podLabels": {"revision": "2"}}});
     chart::upgrade(&world, values, &["--force-replace", "--server-side=false"]).await;
-    kubectl(&world, &format!("uncordon {}", worker.name())).await;
+    world.kubectl(&format!("uncordon {}", worker.name())).await;
     let (restored, new_version) = stored_ca(&world).await;
     assert_ne!(new_version, version, "Helm did not replace the Secret");
     assert_eq!(restored, ca);
@@ -164,7 +156,7 @@ pub(crate) async fn small_cluster(world: World) -> World {
     world.control_plane.load_image(&release.archive).unwrap();
     let namespace = release.prerequisite.as_ref().unwrap().to_str().unwrap();
     let apply = ["apply", "-f", namespace];
-    world.control_plane.kubectl(&apply).await.unwrap();
+    world.kubectl(&apply).await;
     let arguments = release.install.iter().map(String::as_str).chain(["--wait"]);
     let notes = world.helm(release, &Vec::from_iter(arguments)).await;
     assert!(notes.contains("kubectl swimlet drill NODE"), "{notes}");
@@ -182,7 +174,9 @@ pub(crate) async fn small_cluster(world: World) -> World {
 
 /// No aggregator can lead with its old token. `doctor`'s command gives every pod a new one.
 pub(crate) async fn replaced_signing_key(mut world: World) -> World {
-    kubectl(&world, &format!("cordon {}", world.victim(0).name())).await;
+    world
+        .kubectl(&format!("cordon {}", world.victim(0).name()))
+        .await;
     world
         .control_plane
         .replace_service_account_key()
@@ -205,7 +199,7 @@ pub(crate) async fn replaced_signing_key(mut world: World) -> World {
     let check = eventually(2 * SOON, "the error", rejected).await.unwrap();
     eprintln!("{check:#}");
     let (cure, _) = check["next"].as_str().unwrap().split_once('#').unwrap();
-    let restarted = kubectl(&world, cure["kubectl".len()..].trim()).await;
+    let restarted = world.kubectl(cure["kubectl".len()..].trim()).await;
     assert!(restarted.contains("swimlet-agent restarted"), "{restarted}");
     let renewed = async || leader("is being renewed").await;
     eventually(3 * SOON, "a leader", renewed).await.unwrap();

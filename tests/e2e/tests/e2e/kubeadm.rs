@@ -226,7 +226,7 @@ impl Run {
         let output = "-o=jsonpath={.items[*].spec.leaseDurationSeconds}";
         let list = ["-n=kube-node-lease", "get", "leases", output];
         let all = eventually(2 * SOON, "the Leases' duration", async || {
-            let found = self.world.control_plane.kubectl(&list).await?;
+            let found = self.world.try_kubectl(&list).await?;
             ensure!(found == wanted, "found {found}, expected {wanted}");
             Ok(Some(()))
         });

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use crate::leases_off;
 use crate::node_requests::requests_through;
 use crate::pending::swimlet;
-use crate::proof::{all_pass, create, during, kubectl, occupy_priority_level, time_to_mark};
+use crate::proof::{all_pass, create, during, occupy_priority_level, time_to_mark};
 
 /// The kubelet's 50 s, and the time to notice its failure.
 const AFTER_GRACE_PERIOD: Range<Duration> = Duration::from_secs(50)..Duration::from_secs(70);
@@ -97,7 +97,7 @@ pub(crate) async fn kubelet_is_throttled(world: World) -> World {
     assert!(requests > 0, "the kubelet was not asked through its Node");
     assert_eq!(world.serving().await.unwrap().len(), world.nodes.len());
     let kinds = "flowschema,prioritylevelconfiguration";
-    kubectl(&world, &["delete", kinds, "one-seat"]).await;
+    world.kubectl(&["delete", kinds, "one-seat"]).await;
     // An open request would date the node's next failure too early.
     eventually(2 * SOON, "the echo through the pod", async || {
         let pod = world.pod(Role::Agent, &node).await?;
@@ -118,8 +118,8 @@ pub(crate) async fn crash_with_restored_agent_pods(world: World) -> World {
     let pods = Api::<Pod>::namespaced(world.client.clone(), NAMESPACE);
     let set = sets.get("swimlet-agent").await.unwrap();
     let agents = world.pods(Role::Agent).await.unwrap();
-    let delete = ["delete", "daemonset/swimlet-agent", "--cascade=foreground"];
-    kubectl(&world, &delete).await;
+    let delete = format!("-n {NAMESPACE} delete daemonset/swimlet-agent --cascade=foreground");
+    world.kubectl(&delete).await;
     let params = PostParams::default();
     for agent in agents {
         let backup = as_in_a_backup(after_first_request(agent));
@@ -210,7 +210,7 @@ async fn add_priority_level_with_one_seat(world: &World, user: &User) {
         "flowschema/one-seat",
         "--for=condition=Dangling=false",
     ];
-    kubectl(world, &in_force).await;
+    world.kubectl(&in_force).await;
 }
 
 /// Waits until the kubelet's user gets 429 for Services, and checks that it can still read its Node.

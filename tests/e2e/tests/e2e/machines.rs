@@ -71,7 +71,7 @@ pub(crate) async fn address_reused(world: World) -> World {
         "-p",
         &patch,
     ];
-    world.control_plane.kubectl(&status).await.unwrap();
+    world.kubectl(&status).await;
     world.wait_unreachable(dead.name()).await;
     ledger.holds(&world, SETTLED, &[(dead.name(), 1)]).await;
     world.revive(&dead).await;
@@ -86,17 +86,9 @@ pub(crate) async fn scaled_down(mut world: World) -> World {
     let node = world.victim(5);
     let name = node.name();
     let taint = "ToBeDeletedByClusterAutoscaler=1766000000:NoSchedule";
-    world
-        .control_plane
-        .kubectl(&["taint", "node", name, taint])
-        .await
-        .unwrap();
+    world.kubectl(&["taint", "node", name, taint]).await;
     world.kill(&node);
-    world
-        .control_plane
-        .kubectl(&["delete", "node", name])
-        .await
-        .unwrap();
+    world.kubectl(&["delete", "node", name]).await;
     world.nodes.retain(|other| other.name() != name);
     eventually(SOON, "the aggregators to forget it", async || {
         let alive = world.sum("swimlet_nodes{verdict=\"Alive\"}").await as usize;

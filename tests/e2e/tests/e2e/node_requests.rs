@@ -6,7 +6,6 @@ use std::process::Command;
 use std::time::Duration;
 
 use kube::ResourceExt;
-use swimlet_e2e::fencing::kubectl;
 use swimlet_e2e::{Ledger, NAMESPACE, Release, SOON, World};
 use swimlet_protocol::Role;
 use swimlet_rig::{Node, NodeSpec, Signal, eventually};
@@ -109,11 +108,11 @@ pub(crate) async fn restart_behind_a_slow_pull(world: World) -> World {
         registry.set_nonblocking(true).unwrap();
         let (name, address) = (node.name(), registry.local_addr().unwrap());
         let on_node = format!(r#"--overrides={{"spec":{{"nodeName":"{name}"}}}}"#);
-        run(
-            &world,
-            &format!("run big-{trial} --image={address}/big:1 {on_node}"),
-        )
-        .await;
+        world
+            .kubectl(&format!(
+                "run big-{trial} --image={address}/big:1 {on_node}"
+            ))
+            .await;
         let pull = eventually(SOON, "the pull to begin", async || {
             Ok(registry.accept().ok())
         });
@@ -138,7 +137,9 @@ pub(crate) async fn restart_behind_a_slow_pull(world: World) -> World {
         // The queued pull will fail, and a new pod does not inherit its back-off.
         replace_agent(&world, &node).await;
         drop((pull, registry));
-        run(&world, &format!("delete pod big-{trial} --wait=false")).await;
+        world
+            .kubectl(&format!("delete pod big-{trial} --wait=false"))
+            .await;
         world.settled().await;
         proof::all_pass(&world).await;
     }
@@ -180,25 +181,21 @@ async fn set_agent_image(world: &World, image: &str) {
         "daemonset/swimlet-agent",
         r#"{"spec":{"updateStrategy":{"type":"OnDelete"}}}"#,
     );
-    run(
-        world,
-        &format!("-n {NAMESPACE} patch {agents} -p {on_delete}"),
-    )
-    .await;
-    run(
-        world,
-        &format!("-n {NAMESPACE} set image {agents} swimlet={image}"),
-    )
-    .await;
+    world
+        .kubectl(&format!("-n {NAMESPACE} patch {agents} -p {on_delete}"))
+        .await;
+    world
+        .kubectl(&format!(
+            "-n {NAMESPACE} set image {agents} swimlet={image}"
+        ))
+        .await;
 }
 
 async fn replace_agent(world: &World, node: &Node) {
     let pod = world.pod(Role::Agent, node).await.unwrap().name_any();
-    run(
-        world,
-        &format!("-n {NAMESPACE} delete pod {pod} --wait=false"),
-    )
-    .await;
+    world
+        .kubectl(&format!("-n {NAMESPACE} delete pod {pod} --wait=false"))
+        .await;
 }
 
 async fn wait_for_failed_pull(world: &World, node: &Node) {
@@ -222,8 +219,4 @@ fn remove_agent_image(node: &Node) {
     let mut remove = Command::new("sh");
     node.run(remove.args(["-ec", REMOVE, "sh", &Release::current().image]))
         .unwrap();
-}
-
-async fn run(world: &World, command: &str) {
-    kubectl(&world.control_plane, command).await.unwrap();
 }

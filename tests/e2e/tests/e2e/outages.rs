@@ -166,7 +166,7 @@ pub(crate) async fn controller_manager_restarted(world: World) -> World {
         .unwrap();
     let note = json!({ "metadata": { "annotations": { "touched": "by somebody" } } }).to_string();
     let lease = ["-n", "kube-node-lease", "patch", "lease", name, "-p", &note];
-    world.control_plane.kubectl(&lease).await.unwrap();
+    world.kubectl(&lease).await;
     ledger.holds(&world, SETTLED, &[(name, 1)]).await;
     tainted(&world, name).await;
     let ready = world.ready(name).await.unwrap();

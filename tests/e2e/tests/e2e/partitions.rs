@@ -87,7 +87,7 @@ pub(crate) async fn one_port_each(world: World) -> World {
 pub(crate) async fn uninstalled(world: World) -> World {
     let ledger = Ledger::open(&world);
     let delete = ["-n", NAMESPACE, "delete", "daemonset", "swimlet-agent"];
-    world.control_plane.kubectl(&delete).await.unwrap();
+    world.kubectl(&delete).await;
     let brake = "swimlet_brake_engaged{brake=\"covered-by-none\"}";
     eventually(SOON, "the brake", async || {
         Ok((world.sum(brake).await >= 1.0).then_some(()))

@@ -1,13 +1,10 @@
 //! Pods that stay Ready on a failed node, because Kubernetes skips them and swimlet is paused.
 
-use std::process::Stdio;
-
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
-use swimlet_e2e::{NAMESPACE, SOON, World, programs};
-use swimlet_rig::{User, eventually};
-use tokio::process::Command;
+use swimlet_e2e::{NAMESPACE, SOON, World};
+use swimlet_rig::eventually;
 
 /// Two nodes report `Ready=False` and fail during a pause. Kubernetes sets them Unknown and leaves
 /// their pods Ready. The operator finishes one, and the leader the other when the pause ends.
@@ -49,7 +46,7 @@ pub(crate) async fn paused(world: World) -> World {
 pub(crate) async fn annotate_lease(world: &World, annotation: &str) {
     let lease = "lease/swimlet-aggregator";
     let arguments = ["-n", NAMESPACE, "annotate", lease, annotation];
-    world.control_plane.kubectl(&arguments).await.unwrap();
+    world.kubectl(&arguments).await;
 }
 
 /// Writes the last status of a kubelet whose container runtime has failed.
@@ -74,11 +71,7 @@ async fn wait_pending(world: &World, nodes: u8) {
 
 /// Runs the plugin as an admin. Returns whether it succeeded, and its output.
 pub(crate) async fn swimlet(world: &World, arguments: &[&str]) -> (bool, String) {
-    let admin = world.control_plane.kubeconfig(&User::Admin).await.unwrap();
-    let mut command = Command::new(programs(world).join("kubectl-swimlet"));
-    command.env_clear().env("KUBECONFIG", admin);
-    let output = command.args(arguments).stdin(Stdio::null()).output();
-    let output = output.await.unwrap();
+    let output = world.plugin(arguments).await.output().await.unwrap();
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     (output.status.success(), text)
 }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use anyhow::ensure;
 use serde_json::{Value, json};
 use swimlet_e2e::connections::cleaner_flags;
-use swimlet_e2e::{Mode, NAMESPACE, Setup, World, programs};
-use swimlet_rig::{Node, User, eventually, holds};
+use swimlet_e2e::{Mode, NAMESPACE, Setup, World};
+use swimlet_rig::{Node, eventually, holds};
 use tokio::time::{Instant, sleep};
 
 const CONDITION: &str = "PodNetworkUnhealthy";
@@ -137,17 +137,10 @@ async fn churn(world: &World, duration: Duration) {
         drop_forwarded(node, "iifname eth0 numgen random mod 100 < 5 ");
     }
     loop {
-        kubectl(world, &["rollout", "restart", PROBES]).await;
-        let status = [
-            "-n",
-            NAMESPACE,
-            "rollout",
-            "status",
-            "--timeout=20s",
-            PROBES,
-        ];
-        let is_done = async || world.control_plane.kubectl(&status).await.map(Some);
-        eventually(LIMIT, "the roll-out", is_done).await.unwrap();
+        world
+            .kubectl(&["-n", NAMESPACE, "rollout", "restart", PROBES])
+            .await;
+        world.wait_rollout(PROBES, LIMIT).await;
         sleep(duration.min(Duration::from_secs(120))).await;
         if began.elapsed() >= duration {
             break;
@@ -180,19 +173,9 @@ fn pod_subnet(host: Ipv4Addr) -> String {
     format!("10.244.{}.0/24", host.octets()[3])
 }
 
-async fn kubectl(world: &World, arguments: &[&str]) {
-    let arguments = [&["-n", NAMESPACE], arguments].concat();
-    world.control_plane.kubectl(&arguments).await.unwrap();
-}
-
 async fn plugin(world: &World, arguments: &[&str]) -> String {
-    let kubeconfig = world.control_plane.kubeconfig(&User::Admin).await.unwrap();
-    let mut command = tokio::process::Command::new(programs(world).join("kubectl-swimlet"));
-    let output = command
-        .args(arguments)
-        .env("KUBECONFIG", kubeconfig)
-        .output();
-    String::from_utf8(output.await.unwrap().stdout).unwrap()
+    let output = world.plugin(arguments).await.output().await.unwrap();
+    String::from_utf8(output.stdout).unwrap()
 }
 
 async fn pod_network(world: &World) -> anyhow::Result<Value> {

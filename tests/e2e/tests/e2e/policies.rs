@@ -3,7 +3,6 @@
 use serde_json::{Value, json};
 use swimlet_e2e::{Ledger, SOON, World};
 use swimlet_rig::eventually;
-use temp_dir::TempDir;
 
 /// swimlet is installed in observe mode. One policy enforces on two nodes, and another observes one
 /// of them. Only the node without an overlap is marked.
@@ -30,7 +29,7 @@ pub(crate) async fn pools(world: World) -> World {
 
     // Without the overlap, the open case is enforced too.
     let delete = ["delete", "nodelivenesspolicy", "one"];
-    world.control_plane.kubectl(&delete).await.unwrap();
+    world.kubectl(&delete).await;
     world.wait_unreachable(shared.name()).await;
     wait_status(&world, "both", "overlappingNodes", 0).await;
     world
@@ -44,11 +43,7 @@ async fn apply(world: &World, name: &str, mode: &str, nodes: &[&str]) {
         "metadata": { "name": name },
         "spec": { "nodeSelector": { "matchExpressions": [hosts] }, "mode": mode },
     });
-    let folder = TempDir::new().unwrap();
-    let file = folder.child("policy.json");
-    std::fs::write(&file, policy.to_string()).unwrap();
-    let apply = ["apply", "-f", file.to_str().unwrap()];
-    world.control_plane.kubectl(&apply).await.unwrap();
+    world.apply(&policy).await.unwrap();
 }
 
 /// Waits until a count in the policy's status has this value, and returns the status.
@@ -56,7 +51,7 @@ async fn wait_status(world: &World, name: &str, field: &str, count: u32) -> Valu
     let what = format!("{field} of the policy {name} to be {count}");
     let get = ["get", "nodelivenesspolicy", name, "-o", "json"];
     let status = eventually(SOON, &what, async || {
-        let policy: Value = serde_json::from_str(&world.control_plane.kubectl(&get).await?)?;
+        let policy: Value = serde_json::from_str(&world.try_kubectl(&get).await?)?;
         Ok((policy["status"][field] == count).then(|| policy["status"].clone()))
     });
     status.await.unwrap()

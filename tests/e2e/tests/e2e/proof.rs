@@ -10,7 +10,7 @@ use kube::ResourceExt;
 use serde_json::{Value, json};
 use swimlet_e2e::{Ledger, NAMESPACE, SOON, World};
 use swimlet_protocol::Role;
-use swimlet_rig::{Component, Node, Signal, User, eventually, http_get, metric};
+use swimlet_rig::{Node, Signal, User, eventually, http_get, kubectl_command, metric};
 use tokio::time::{Instant, sleep};
 
 use crate::leases_off;
@@ -155,7 +155,9 @@ pub(crate) async fn roll_out_meets_a_failed_kubelet(world: World) -> World {
     let pod = world.pod(Role::Agent, &node).await.unwrap().name_any();
     let began = Instant::now();
     node.cut_root_from(world.control_plane.address()).unwrap();
-    kubectl(&world, &["delete", "pod", &pod, "--wait=false"]).await;
+    world
+        .kubectl(&["-n", NAMESPACE, "delete", "pod", &pod, "--wait=false"])
+        .await;
     marked(&world, &node, began, "its agent pod was deleted unseen").await;
     node.heal().unwrap();
     eventually(2 * SOON, "a new agent pod", async || {
@@ -187,7 +189,7 @@ pub(crate) async fn shutdown_behind_a_webhook(world: World) -> World {
     create(&world, &configuration).await;
     node.shut_down().await.unwrap();
     time_to_mark(&world, &node, Instant::now(), "a shutdown behind a webhook").await;
-    kubectl(&world, &["delete", WEBHOOK]).await;
+    world.kubectl(&["delete", WEBHOOK]).await;
     world.revive(&node).await;
     all_pass(&world).await;
     ledger.check(&world, &[(node.name(), 1)]);
@@ -238,10 +240,16 @@ pub(crate) async fn priority_level_is_saturated(world: World) -> World {
 pub(crate) async fn service_account_is_deleted(world: World) -> World {
     let ledger = Ledger::open(&world);
     deny_requests(&world).await;
-    kubectl(&world, &["delete", "serviceaccount", "swimlet-agent"]).await;
+    world
+        .kubectl(&["-n", NAMESPACE, "delete", "serviceaccount", "swimlet-agent"])
+        .await;
     marks_nothing(&world, &ledger).await;
-    kubectl(&world, &["create", "serviceaccount", "swimlet-agent"]).await;
-    kubectl(&world, &["delete", "pods", AGENTS]).await;
+    world
+        .kubectl(&["-n", NAMESPACE, "create", "serviceaccount", "swimlet-agent"])
+        .await;
+    world
+        .kubectl(&["-n", NAMESPACE, "delete", "pods", AGENTS])
+        .await;
     world.settled().await;
     all_pass(&world).await;
     ledger.check(&world, &[]);
@@ -258,8 +266,9 @@ pub(crate) async fn signing_key_is_replaced(mut world: World) -> World {
     world.reconnect().await;
     // Aggregators with the old tokens could mark nothing, whatever they decided.
     let aggregators = "--selector=app.kubernetes.io/component=aggregator";
-    kubectl(&world, &["cordon", world.victim(0).name()]).await;
-    kubectl(&world, &["delete", "pods", aggregators, "--wait=false"]).await;
+    let delete = format!("-n {NAMESPACE} delete pods {aggregators} --wait=false");
+    world.kubectl(&["cordon", world.victim(0).name()]).await;
+    world.kubectl(&delete).await;
     marks_nothing(&world, &ledger).await;
     world
 }
@@ -319,7 +328,7 @@ pub(crate) async fn deny_requests(world: &World) {
     let dry_run = ["patch", &pod, &user, "--dry-run=server", "--type=json"];
     let dry_run = [&dry_run[..], &["-n", NAMESPACE, "-p", patch]].concat();
     eventually(SOON, "heartbeat requests to be denied", async || {
-        let result = world.control_plane.kubectl(&dry_run).await;
+        let result = world.try_kubectl(&dry_run).await;
         match result {
             Err(error) if error.to_string().contains(DENY) => Ok(Some(())),
             other => other.map(|_| None),
@@ -331,7 +340,7 @@ pub(crate) async fn deny_requests(world: &World) {
 
 pub(crate) async fn allow_requests(world: &World) {
     let kinds = "validatingadmissionpolicybinding,validatingadmissionpolicy";
-    kubectl(world, &["delete", kinds, DENY]).await;
+    world.kubectl(&["delete", kinds, DENY]).await;
 }
 
 /// An admission rule that matches every heartbeat request through a pod.
@@ -344,7 +353,9 @@ pub(crate) async fn create(world: &World, object: &Value) {
     std::fs::write(&file, object.to_string()).unwrap();
     // Client-side validation downloads the whole OpenAPI schema, which is slow on a busy machine.
     let file = file.to_str().unwrap();
-    kubectl(world, &["create", "--validate=false", "-f", file]).await;
+    world
+        .kubectl(&["-n", NAMESPACE, "create", "--validate=false", "-f", file])
+        .await;
 }
 
 /// Sets the shares of the kubelets' priority level, or restores its defaults.
@@ -362,7 +373,9 @@ async fn limit_system_level(world: &World, shares: Option<u32>) {
         "spec": {"limited": limited},
     });
     let patch = patch.to_string();
-    kubectl(world, &["patch", LEVEL, "--type=merge", "-p", &patch]).await;
+    world
+        .kubectl(&["patch", LEVEL, "--type=merge", "-p", &patch])
+        .await;
 }
 
 /// Keeps a request of a node open at all times, by never sending its body.
@@ -373,10 +386,9 @@ pub(crate) async fn occupy_priority_level(world: &World, node: &str) -> Infallib
     let user = User::node(node);
     let kubeconfig = world.control_plane.kubeconfig(&user).await.unwrap();
     loop {
-        let mut command = tokio::process::Command::from(Component::Kubectl.command().unwrap());
-        command.arg("--kubeconfig").arg(&kubeconfig);
+        let mut command = kubectl_command(&kubeconfig).unwrap();
         command.args(["create", "--raw", REVIEWS, "-f", "-"]);
-        let command = command.stdin(Stdio::piped()).kill_on_drop(true);
+        let command = command.stdin(Stdio::piped());
         let mut request = command.spawn().unwrap();
         // Waiting for a process closes its standard input, unless that was taken.
         let _body = request.stdin.take();
@@ -393,9 +405,4 @@ pub(crate) async fn during<T>(
         never = fault => match never {},
         result = test => result,
     }
-}
-
-pub(crate) async fn kubectl(world: &World, arguments: &[&str]) {
-    let arguments = [&["-n", NAMESPACE], arguments].concat();
-    world.control_plane.kubectl(&arguments).await.unwrap();
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use serde_json::{Value, json};
-use swimlet_e2e::fencing::{self, Bmcs, Workload, is_tainted, kubectl, wait_fence};
+use swimlet_e2e::fencing::{self, Bmcs, Workload, is_tainted, wait_fence};
 use swimlet_e2e::{Mode, NAMESPACE, SOON, Setup, World};
 use swimlet_policy::Phase;
 use swimlet_rig::{Node, User, eventually, holds, metric};
@@ -48,7 +48,7 @@ async fn boot_id(world: &World, node: &Node) -> String {
 async fn report_problem(world: &World, node: &Node, status: &str) {
     let patch = json!({"status": {"conditions": [{"type": PROBLEM, "status": status}]}});
     let command = format!("patch node {} --subresource=status -p {patch}", node.name());
-    kubectl(&world.control_plane, &command).await.unwrap();
+    world.kubectl(&command).await;
 }
 
 pub(crate) async fn dead_kubelet(world: World) -> World {
@@ -98,10 +98,10 @@ async fn blocked_repairs(world: &World, count: usize) {
     let blocked = eventually(SOON, "the blocked repairs to be counted", async || {
         let mut most = 0.0_f64;
         let list = format!("-n {NAMESPACE} get pods -l app.kubernetes.io/component=fencer -o name");
-        for pod in kubectl(&world.control_plane, &list).await?.lines() {
+        for pod in world.try_kubectl(&list).await?.lines() {
             let pod = pod.trim_start_matches("pod/");
             let path = format!("/api/v1/namespaces/{NAMESPACE}/pods/{pod}:10274/proxy/metrics");
-            let page = kubectl(&world.control_plane, &format!("get --raw {path}")).await;
+            let page = world.try_kubectl(&format!("get --raw {path}")).await;
             let seen = page.and_then(|page| metric(&page, "swimlet_fence_repairs_blocked"));
             most = most.max(seen.unwrap_or(0.0));
         }
@@ -198,7 +198,7 @@ pub(crate) async fn deletion(world: World) -> World {
         let set_finalizers = async |finalizers: Value| {
             let patch = json!({"metadata": {"finalizers": finalizers}});
             let command = format!("patch node {} --type=merge -p {patch}", node.name());
-            kubectl(&world.control_plane, &command).await.unwrap();
+            world.kubectl(&command).await;
         };
         set_finalizers(json!(["example.test/termination"])).await;
         let old = world.node(node.name()).await.unwrap().metadata.uid;

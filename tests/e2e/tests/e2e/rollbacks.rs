@@ -21,7 +21,7 @@ const BACKUP_AGE: u64 = 2_000;
 pub(crate) async fn cluster() -> World {
     let world = World::start(Setup::new(4, 1), Mode::Observe).await;
     world.serve(&[world.victim(0)]).await;
-    kubectl(&world, "cordon node-4").await;
+    world.kubectl("cordon node-4").await;
     upgrade(&world, json!({ "mode": "enforce" }), &[]).await;
     world.settled().await;
     world
@@ -35,11 +35,9 @@ pub(crate) async fn etcd_restored(mut world: World) -> World {
         .raise_etcd_revision(BACKUP_AGE)
         .await
         .unwrap();
-    kubectl(
-        &world,
-        "annotate nodes,pods --all --all-namespaces example.test/aged=yes",
-    )
-    .await;
+    world
+        .kubectl("annotate nodes,pods --all --all-namespaces example.test/aged=yes")
+        .await;
     let lost_revision = world.control_plane.raise_etcd_revision(100).await.unwrap();
     assert_eq!(world.sum(ROLLED_BACK).await as u8, 0);
     world.control_plane.restore_etcd().await.unwrap();
@@ -90,11 +88,9 @@ pub(crate) async fn etcd_restored(mut world: World) -> World {
 
 /// The rollout waits for the dead node, so the aggregators that started in enforce mode stay.
 pub(crate) async fn to_observe(world: World) -> World {
-    kubectl(
-        &world,
-        "-n swimlet-system rollout status deployment/swimlet-aggregator",
-    )
-    .await;
+    world
+        .kubectl("-n swimlet-system rollout status deployment/swimlet-aggregator")
+        .await;
     let (survivors, dead) = (&world.places()[..2], &world.places()[2]);
     let pids = || {
         Vec::from_iter(
@@ -107,11 +103,11 @@ pub(crate) async fn to_observe(world: World) -> World {
     world.kill(dead);
     world.wait_ready(dead.name(), "Unknown", None).await;
     let two_left = "--for=jsonpath={.status.availableReplicas}=2 --timeout=55s";
-    kubectl(
-        &world,
-        &format!("-n {NAMESPACE} wait deployment/swimlet-aggregator {two_left}"),
-    )
-    .await;
+    world
+        .kubectl(&format!(
+            "-n {NAMESPACE} wait deployment/swimlet-aggregator {two_left}"
+        ))
+        .await;
 
     world
         .helm(
@@ -152,18 +148,11 @@ pub(crate) async fn to_observe(world: World) -> World {
     victim.link_up().unwrap();
 
     // kustomize changes only the ConfigMap.
-    kubectl(
-        &world,
-        r#"-n swimlet-system patch configmap swimlet -p {"data":{"profile":"fast"}}"#,
-    )
-    .await;
+    world
+        .kubectl(r#"-n swimlet-system patch configmap swimlet -p {"data":{"profile":"fast"}}"#)
+        .await;
     wait_output(&world, &["doctor"], "not in effect yet: profile=fast on").await;
     world
-}
-
-async fn kubectl(world: &World, command: &str) {
-    let arguments: Vec<_> = command.split(' ').collect();
-    world.control_plane.kubectl(&arguments).await.unwrap();
 }
 
 async fn wait_metric(world: &World, series: &str, expected: u8) {

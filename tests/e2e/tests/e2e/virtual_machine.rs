@@ -14,7 +14,7 @@ use kube::ResourceExt;
 use kube::api::{Api, ListParams};
 use serde_json::{Value, json};
 use swimlet_e2e::connections::{CLOSED_SOCKETS, cleaner_metric};
-use swimlet_e2e::fencing::{self, Kind, Workload, apply, kubectl, wait_fence};
+use swimlet_e2e::fencing::{self, Kind, Workload, wait_fence};
 use swimlet_e2e::{Ledger, SOON, Setup, World, is_ready};
 use swimlet_policy::Phase;
 use swimlet_rig::{BUSYBOX_IMAGE, NodeSpec, VirtualMachine, eventually, http_get, metric};
@@ -110,7 +110,7 @@ async fn run_pod(world: &World, name: &str, arguments: &[&str], mut spec: Value)
     spec["containers"] = json!([{"name": name, "image": BUSYBOX_IMAGE, "stdin": true,
         "command": ["/bin/busybox"], "args": arguments}]);
     let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec});
-    apply(&world.control_plane, &pod).await.unwrap();
+    world.apply(&pod).await.unwrap();
     wait_pod(world, name).await;
 }
 
@@ -190,7 +190,7 @@ pub(crate) async fn reboot_keeps_power(world: World) -> World {
     world.set_policy(&policy).await;
     Workload::create(&world, Kind::Job, "upgrade", &[NAME]).await;
     wait_pod(&world, "upgrade-").await;
-    kubectl(&world.control_plane, "cordon vm").await.unwrap();
+    world.kubectl("cordon vm").await;
 
     let reboot = async { guest.start_shell(REBOOT).await.unwrap() };
     until_console(&guest, "reboot: Restarting system", reboot).await;

@@ -87,10 +87,11 @@ impl Week {
         week.settle().await;
         // The fencer has no emptyDir, but its fence agents need temporary files.
         let python = "/usr/bin/python3 -c __import__('tempfile').mkdtemp()";
-        week.kubectl(&format!(
-            "-n {NAMESPACE} exec deployment/swimlet-fencer -- {python}"
-        ))
-        .await;
+        week.world
+            .kubectl(&format!(
+                "-n {NAMESPACE} exec deployment/swimlet-fencer -- {python}"
+            ))
+            .await;
         week
     }
 
@@ -129,12 +130,6 @@ impl Week {
         connections
     }
 
-    async fn kubectl(&self, line: &str) {
-        fencing::kubectl(&self.world.control_plane, line)
-            .await
-            .unwrap();
-    }
-
     /// Waits until each DaemonSet's current pod is Ready on all nodes but `missing` of them.
     async fn wait_daemon_sets(&self, missing: usize) {
         let sets = Api::<DaemonSet>::namespaced(self.world.client.clone(), NAMESPACE);
@@ -156,7 +151,8 @@ impl Week {
 
     async fn settle(&mut self) {
         self.wait_daemon_sets(0).await;
-        self.kubectl(&format!("-n {NAMESPACE} rollout status deployment"))
+        self.world
+            .kubectl(&format!("-n {NAMESPACE} rollout status deployment"))
             .await;
         // Drains move the aggregators, and `World` expects them on its first nodes.
         let pods = self.world.pods(Role::Aggregator).await.unwrap();
@@ -169,7 +165,8 @@ impl Week {
     }
 
     async fn drain_and_shut_down(&self, node: &Node) {
-        self.kubectl(&format!("drain {} --ignore-daemonsets", node.name()))
+        self.world
+            .kubectl(&format!("drain {} --ignore-daemonsets", node.name()))
             .await;
         node.shut_down().await.unwrap();
         self.world.wait_ready(node.name(), "Unknown", None).await;
@@ -179,7 +176,9 @@ impl Week {
         self.bmcs.report(node.name(), true);
         node.power_on().unwrap();
         self.world.wait_ready(node.name(), "True", None).await;
-        self.kubectl(&format!("uncordon {}", node.name())).await;
+        self.world
+            .kubectl(&format!("uncordon {}", node.name()))
+            .await;
         self.world.wait_untainted(node).await;
     }
 
@@ -193,11 +192,13 @@ impl Week {
     /// As the cluster autoscaler does it. The Node outlasts its machine for a while.
     async fn scale_down(&mut self, node: &Node) {
         let (name, taint) = (node.name(), "ToBeDeletedByClusterAutoscaler=1:NoSchedule");
-        self.kubectl(&format!("taint node {name} {taint}")).await;
+        self.world
+            .kubectl(&format!("taint node {name} {taint}"))
+            .await;
         self.drain_and_shut_down(node).await;
         self.bmcs.report(name, false);
         sleep(Duration::from_secs(20)).await;
-        self.kubectl(&format!("delete node {name}")).await;
+        self.world.kubectl(&format!("delete node {name}")).await;
         self.world.nodes.retain(|it| it.name() != name);
     }
 
@@ -235,7 +236,8 @@ impl Week {
         self.world
             .helm_upgrade(&[&format!("--set=image={NEW_IMAGE}")])
             .await;
-        self.kubectl(&format!("-n {NAMESPACE} rollout status deployment"))
+        self.world
+            .kubectl(&format!("-n {NAMESPACE} rollout status deployment"))
             .await;
 
         let admin = self

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use serde_json::{Value, json};
-use swimlet_e2e::fencing::{self, Bmcs, Kind, Workload, apply, kubectl, wait_fence};
+use swimlet_e2e::fencing::{self, Bmcs, Kind, Workload, wait_fence};
 use swimlet_e2e::{Mode, NAMESPACE, SOON, Setup, World};
 use swimlet_policy::Phase;
 use swimlet_rig::{Node, eventually};
@@ -36,7 +36,7 @@ fn recipes() -> impl Iterator<Item = Value> {
 pub(crate) async fn validation(world: World) -> World {
     let try_apply = async |method| {
         let policy = fencing::policy(&["no-such-node"], method, "Observe", "Never");
-        apply(&world.control_plane, &policy).await
+        world.apply(&policy).await
     };
     for method in recipes() {
         try_apply(method).await.unwrap();
@@ -74,7 +74,7 @@ pub(crate) async fn validation(world: World) -> World {
         assert!(error.contains(words), "{error}");
     }
     let delete = "delete nodelivenesspolicy workers";
-    kubectl(&world.control_plane, delete).await.unwrap();
+    world.kubectl(delete).await;
     world
 }
 
@@ -111,11 +111,11 @@ pub(crate) async fn crashes(world: World) -> World {
 
 async fn store_secret(world: &World, data: &Value) {
     let delete = format!("-n {NAMESPACE} delete secret swimlet-fencing --ignore-not-found");
-    kubectl(&world.control_plane, &delete).await.unwrap();
+    world.kubectl(&delete).await;
     let metadata = json!({"name": "swimlet-fencing", "namespace": NAMESPACE});
     let secret =
         json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "stringData": data});
-    apply(&world.control_plane, &secret).await.unwrap();
+    world.apply(&secret).await.unwrap();
 }
 
 async fn crash_each(world: &World, bmcs: &Bmcs, method: &str) -> Vec<Duration> {
@@ -153,6 +153,6 @@ async fn crash_each(world: &World, bmcs: &Bmcs, method: &str) -> Vec<Duration> {
         world.wait_returned(node).await;
     }
     let delete = "delete statefulsets --all --wait=false";
-    kubectl(&world.control_plane, delete).await.unwrap();
+    world.kubectl(delete).await;
     times
 }

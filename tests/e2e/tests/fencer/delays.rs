@@ -12,7 +12,7 @@ use swimlet_rig::{eventually, holds};
 
 use crate::lab::Lab;
 use crate::machine::Script;
-use crate::repairs::{run, set_fencing};
+use crate::repairs::set_fencing;
 use crate::routine::report_ready;
 
 const OFF: [&str; 3] = ["off-1", "off-2", "off-3"];
@@ -44,7 +44,9 @@ async fn proof_ends_only_as_many_delays_as_the_budget_allows_also_after_a_takeov
     for name in OFF.into_iter().chain(["held"]) {
         lab.bmcs.request_power_off(name);
     }
-    run(&lab, "annotate node held swimlet.dev/hold=true").await;
+    lab.cluster
+        .kubectl("annotate node held swimlet.dev/hold=true")
+        .await;
     lab.set_policy(json!([lab.bmcs.redfish_method(0)]), "Never")
         .await;
     set_fencing(&lab, json!({"maxFenced": 2})).await.unwrap();
@@ -86,13 +88,13 @@ async fn neither_a_cordon_during_the_delay_nor_a_drain_condition_keeps_pods_down
         ("drained-off", "DrainInProgress"),
     ] {
         let patch = json!({"status": {"conditions": [{"type": kind, "status": "True"}]}});
-        run(
-            &lab,
-            &format!("patch node {name} --subresource=status -p {patch}"),
-        )
-        .await;
+        lab.cluster
+            .kubectl(&format!(
+                "patch node {name} --subresource=status -p {patch}"
+            ))
+            .await;
     }
-    run(&lab, "cordon early").await;
+    lab.cluster.kubectl("cordon early").await;
     lab.bmcs.request_power_off("drained-off");
     lab.set_policy(json!([lab.bmcs.redfish_method(0)]), "Always")
         .await;
@@ -103,7 +105,7 @@ async fn neither_a_cordon_during_the_delay_nor_a_drain_condition_keeps_pods_down
         eventually(SOON, "the fencer to read the Node", has_read)
             .await
             .unwrap();
-        run(&lab, "cordon late").await;
+        lab.cluster.kubectl("cordon late").await;
         for name in &names {
             report_ready(&lab, name, "Unknown", "").await;
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use swimlet_e2e::SOON;
-use swimlet_e2e::fencing::{PASSWORD, is_tainted, kubectl, wait_fence};
+use swimlet_e2e::fencing::{PASSWORD, is_tainted, wait_fence};
 use swimlet_fixtures::control_plane::metric;
 use swimlet_policy::Phase::{self, Pending, PoweringOff, Released};
 use swimlet_rig::{eventually, holds};
@@ -92,8 +92,7 @@ async fn a_failing_bmc_stalls_its_fence_until_it_is_repaired() {
             .await
             .unwrap();
         let objects = "get nodefences,nodelivenesspolicies,events -A -o json";
-        let text =
-            kubectl(&lab.cluster, objects).await.unwrap() + &lab.fencers.lock().await[0].log();
+        let text = lab.cluster.kubectl(objects).await + &lab.fencers.lock().await[0].log();
         assert!(text.contains("FencePending") && text.contains("fence action"));
         assert!(!text.contains(PASSWORD) && !text.contains(WRONG_PASSWORD));
 

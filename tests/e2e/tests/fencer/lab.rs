@@ -14,7 +14,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use kube::api::DeleteParams;
 use kube::{Api, Client};
 use serde_json::{Value, json};
-use swimlet_e2e::fencing::{self, AGENTS, Bmcs, PASSWORD, apply, kubectl};
+use swimlet_e2e::fencing::{self, AGENTS, Bmcs, PASSWORD};
 use swimlet_e2e::{NAMESPACE, Release, SOON};
 use swimlet_fixtures::control_plane::{self, base, make_running};
 use swimlet_policy::NodeLivenessPolicy;
@@ -79,7 +79,7 @@ impl Lab {
         let cluster = ControlPlane::start(options).await.unwrap();
         control_plane::apply(&cluster, "-k", &base().join("../overlays/fencer")).await;
         let established = "wait --for=condition=Established crd --all";
-        kubectl(&cluster, established).await.unwrap();
+        cluster.kubectl(established).await;
         let client = cluster.client(&User::Admin).await.unwrap();
         let names = scripts.iter().map(|(name, _)| name.clone()).collect();
         let bmcs = Bmcs::start(cluster.host(), ports(&cluster, 0).port(), names).await;
@@ -119,7 +119,7 @@ impl Lab {
         fencing["maxFenced"] = json!(names.len());
         fencing["powerOffDelaySeconds"] = json!(0);
         fencing["cooldownSeconds"] = json!(seconds);
-        apply(&self.cluster, &policy).await.unwrap();
+        self.cluster.apply(&policy).await.unwrap();
     }
 
     /// Stores the Secrets `swimlet-fencing-wrong` and `ipmi-wrong`, and lets the fencer read them.
@@ -136,7 +136,7 @@ impl Lab {
         let rules = json!([{"op": "replace", "path": "/rules/0/resourceNames", "value": secrets}]);
         let allow =
             format!("-n {NAMESPACE} patch role swimlet-fencer-secrets --type=json -p {rules}");
-        kubectl(&self.cluster, &allow).await.unwrap();
+        self.cluster.kubectl(&allow).await;
     }
 
     /// Waits for the policy to have warnings, and returns each as `METHOD REASON`.
@@ -259,14 +259,14 @@ impl Lab {
         make_running(&pods, pod).await;
         let ip = json!({"status": {"podIP": address.ip(), "podIPs": [{"ip": address.ip()}]}});
         let patch = format!("-n {NAMESPACE} patch pod {LEADER} --subresource=status -p {ip}");
-        kubectl(&self.cluster, &patch).await.unwrap();
+        self.cluster.kubectl(&patch).await;
         let lease = json!({
             "apiVersion": "coordination.k8s.io/v1",
             "kind": "Lease",
             "metadata": {"name": "swimlet-aggregator", "namespace": NAMESPACE},
             "spec": {"holderIdentity": format!("{LEADER}_0")},
         });
-        apply(&self.cluster, &lease).await.unwrap();
+        self.cluster.apply(&lease).await.unwrap();
     }
 }
 

@@ -1,7 +1,7 @@
 //! Stopped cloud instances are released together, whether swimlet or Kubernetes marked them.
 
 use serde_json::json;
-use swimlet_e2e::fencing::{kubectl, wait_fence};
+use swimlet_e2e::fencing::wait_fence;
 use swimlet_fixtures::control_plane::make_pod;
 use swimlet_policy::Phase::{Pending, Released};
 
@@ -43,7 +43,7 @@ async fn instances_that_stop_together_are_released_whoever_marked_them() {
         format!("patch node second --subresource=status -p {ready}"),
         format!("patch node {AZURE} -p {provider}"),
     ] {
-        kubectl(&lab.cluster, &command).await.unwrap();
+        lab.cluster.kubectl(&command).await;
     }
     let cloud = json!([{"name": "cloud", "type": "CloudShutdownTaint"}]);
     lab.set_policy_with_cooldown(cloud, "Never", 3600).await;
@@ -56,7 +56,7 @@ async fn instances_that_stop_together_are_released_whoever_marked_them() {
             wait_fence(client, name, Pending, "NoProof").await;
         }
         let taint = format!("taint node {AZURE} first second {SHUTDOWN}");
-        kubectl(&lab.cluster, &taint).await.unwrap();
+        lab.cluster.kubectl(&taint).await;
         let status = wait_fence(client, "first", Released, "stay: default/stays").await;
         assert_eq!(status.remaining_pods, ["default/stays"]);
         wait_fence(client, "second", Released, "").await;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use swimlet_e2e::fencing::{TAINT, kubectl, wait_fence};
+use swimlet_e2e::fencing::{TAINT, wait_fence};
 use swimlet_e2e::{NAMESPACE, SOON};
 use swimlet_fixtures::control_plane::{self, base};
 use swimlet_policy::CONTROL_PLANE_LABELS;
@@ -13,14 +13,10 @@ use swimlet_rig::{User, eventually, holds};
 use crate::lab::Lab;
 use crate::machine::{Event, Script, Step};
 
-pub(crate) async fn run(lab: &Lab, command: &str) -> String {
-    kubectl(&lab.cluster, command).await.unwrap()
-}
-
 pub(crate) async fn set_fencing(lab: &Lab, fencing: Value) -> anyhow::Result<String> {
     let patch = json!({"spec": {"fencing": fencing}});
     let command = format!("patch nodelivenesspolicy workers --type=merge -p {patch}");
-    kubectl(&lab.cluster, &command).await
+    lab.cluster.try_kubectl(&command).await
 }
 
 fn unhealthy(type_: &str, status: &str, duration: &str) -> Value {
@@ -42,11 +38,11 @@ async fn unhealthy_nodes_block_each_other_and_a_recovery_ends_the_fence() {
     }
     let report = async |node: &str, status: &str| {
         let patch = json!({"status": {"conditions": [{"type": "Deadlock", "status": status}]}});
-        run(
-            &lab,
-            &format!("patch node {node} --subresource=status -p {patch}"),
-        )
-        .await;
+        lab.cluster
+            .kubectl(&format!(
+                "patch node {node} --subresource=status -p {patch}"
+            ))
+            .await;
     };
     lab.run(async {
         for node in ["a", "b"] {
@@ -59,9 +55,13 @@ async fn unhealthy_nodes_block_each_other_and_a_recovery_ends_the_fence() {
             .unwrap();
         lab.wait_metric("swimlet_fence_repairs_blocked", 2).await;
         let words = "its duration (repair of Deadlock=True)";
-        run(&lab, "annotate node b swimlet.dev/hold=true").await;
+        lab.cluster
+            .kubectl("annotate node b swimlet.dev/hold=true")
+            .await;
         wait_fence(&lab.client, "a", Pending, words).await;
-        run(&lab, "annotate node b swimlet.dev/hold-").await;
+        lab.cluster
+            .kubectl("annotate node b swimlet.dev/hold-")
+            .await;
         wait_fence(&lab.client, "a", Pending, "OthersUnhealthy").await;
         report("b", "False").await;
         wait_fence(&lab.client, "b", Aborted, "Recovered").await;
@@ -75,7 +75,7 @@ async fn unhealthy_nodes_block_each_other_and_a_recovery_ends_the_fence() {
 async fn only_a_new_onset_gets_another_repair(lab: &Lab) {
     let cut = json!({"status": {"phase": "PoweringOff", "bootID": "earlier"}});
     let patch = format!("patch nodefence a --subresource=status --type=merge -p {cut}");
-    run(lab, &patch).await;
+    lab.cluster.kubectl(&patch).await;
     let ended = wait_fence(&lab.client, "a", Aborted, "Recovered").await;
     let stays = async || Ok(wait_fence(&lab.client, "a", Aborted, "").await == ended);
     holds(Duration::from_secs(2), "no second repair", stays)
@@ -83,11 +83,9 @@ async fn only_a_new_onset_gets_another_repair(lab: &Lab) {
         .unwrap();
     let again = json!({"type": "Deadlock", "lastTransitionTime": "2026-01-02T03:04:05Z"});
     let again = json!({"status": {"conditions": [again]}});
-    run(
-        lab,
-        &format!("patch node a --subresource=status -p {again}"),
-    )
-    .await;
+    lab.cluster
+        .kubectl(&format!("patch node a --subresource=status -p {again}"))
+        .await;
     wait_fence(&lab.client, "a", Pending, "its duration").await;
 }
 
@@ -95,11 +93,9 @@ async fn only_a_new_onset_gets_another_repair(lab: &Lab) {
 async fn released_workers_are_deleted_one_at_a_time_and_only_with_the_permission() {
     let names = ["a", "b", "master"];
     let lab = Lab::start(names.map(|it| (it.to_owned(), Script::new())).into()).await;
-    run(
-        &lab,
-        "label node master node.kubernetes.io/microk8s-controlplane=",
-    )
-    .await;
+    lab.cluster
+        .kubectl("label node master node.kubernetes.io/microk8s-controlplane=")
+        .await;
     lab.set_policy(json!([lab.bmcs.redfish_method(0)]), "Never")
         .await;
     set_fencing(&lab, json!({"deleteNodeAfterSeconds": 0}))
@@ -113,16 +109,16 @@ async fn released_workers_are_deleted_one_at_a_time_and_only_with_the_permission
             wait_fence(&lab.client, name, Released, "CannotDelete").await;
         }
         let forbidden = "jsonpath={.status.fencing.nodeDeletionForbidden}=true";
-        run(
-            &lab,
-            &format!("wait nodelivenesspolicy/workers --for={forbidden}"),
-        )
-        .await;
+        lab.cluster
+            .kubectl(&format!(
+                "wait nodelivenesspolicy/workers --for={forbidden}"
+            ))
+            .await;
 
         let grant = base().join("../components/node-deletion/fencer-node-deletion.yaml");
         control_plane::apply(&lab.cluster, "-f", &grant).await;
         let survivor = eventually(SOON, "one Node to be deleted", async || {
-            let nodes = run(&lab, "get nodes -o name").await;
+            let nodes = lab.cluster.kubectl("get nodes -o name").await;
             let mut left = vec!["a", "b"];
             left.retain(|name| nodes.contains(&format!("node/{name}")));
             Ok((left.len() == 1).then(|| left[0]))
@@ -148,21 +144,23 @@ async fn admission_confines_deletions(lab: &Lab) {
             "spec": {"taints": [{"key": TAINT, "value": value, "effect": "NoSchedule"}]},
             "status": {"conditions": [{"type": "Ready", "status": ready}]},
         });
-        swimlet_e2e::fencing::apply(&lab.cluster, &node)
-            .await
-            .unwrap();
+        lab.cluster.apply(&node).await.unwrap();
     }
     let is_refused = async |name: &str, words: &str| {
         let delete = format!("--as={fencer} delete node {name}");
-        let error = format!("{:#}", kubectl(&lab.cluster, &delete).await.unwrap_err());
+        let error = format!("{:#}", lab.cluster.try_kubectl(&delete).await.unwrap_err());
         assert!(error.contains(words), "{name}: {error}");
     };
     is_refused("master", "control-plane Node").await;
     is_refused("foreign", "its out-of-service taint").await;
     is_refused("ready", "Ready=Unknown").await;
     for label in CONTROL_PLANE_LABELS {
-        run(lab, &format!("label node ready {label}=")).await;
+        lab.cluster
+            .kubectl(&format!("label node ready {label}="))
+            .await;
         is_refused("ready", "control-plane Node").await;
-        run(lab, &format!("label node ready {label}-")).await;
+        lab.cluster
+            .kubectl(&format!("label node ready {label}-"))
+            .await;
     }
 }

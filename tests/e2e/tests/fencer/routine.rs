@@ -6,7 +6,7 @@ use swimlet_policy::Phase::{Aborted, Completed, Pending, Released};
 
 use crate::lab::Lab;
 use crate::machine::Script;
-use crate::repairs::{run, set_fencing};
+use crate::repairs::set_fencing;
 
 /// The machines that run, and have pods or volumes.
 const WAITING: [&str; 5] = ["announced", BRIEF, "agent-left", "attached", "upgrading"];
@@ -24,7 +24,7 @@ pub(crate) async fn report_ready(lab: &Lab, name: &str, status: &str, message: &
     let ready = json!({"type": "Ready", "status": status, "message": message});
     let patch = json!({"status": {"conditions": [ready]}}).to_string();
     let command = ["patch", "node", name, "--subresource=status", "-p", &patch];
-    lab.cluster.kubectl(&command).await.unwrap();
+    lab.cluster.kubectl(&command).await;
 }
 
 async fn announce_shutdowns(lab: &Lab) {
@@ -32,7 +32,9 @@ async fn announce_shutdowns(lab: &Lab) {
     wait_fence(&lab.client, BRIEF, Pending, "Held").await;
     // The fake aggregator does not answer while the machine is locked, so the fencer waits.
     let busy = lab.machines[BRIEF].lock().await;
-    run(lab, "label node brief example.test/reconcile=now").await;
+    lab.cluster
+        .kubectl("label node brief example.test/reconcile=now")
+        .await;
     report_ready(lab, BRIEF, "False", MESSAGE).await;
     report_ready(lab, BRIEF, "Unknown", "").await;
     drop(busy);
@@ -59,7 +61,7 @@ async fn do_routine_work(lab: &Lab) {
         // The holds keep them on until the kubelet's report and the cordon.
         "annotate node announced brief hung swimlet.dev/hold=true",
     ] {
-        run(lab, command).await;
+        lab.cluster.kubectl(command).await;
     }
     for name in ["deleted", "attached"] {
         lab.machines[name].lock().await.evict_pod().await;
@@ -82,8 +84,10 @@ async fn a_node_that_left_on_purpose_is_neither_cut_early_nor_powered_on() {
     lab.run(async {
         announce_shutdowns(&lab).await;
         wait_fence(client, HUNG, Pending, "Held").await;
-        run(&lab, "cordon hung").await;
-        run(&lab, "annotate node announced brief hung swimlet.dev/hold-").await;
+        lab.cluster.kubectl("cordon hung").await;
+        lab.cluster
+            .kubectl("annotate node announced brief hung swimlet.dev/hold-")
+            .await;
         for name in WAITING {
             assert!(wait_fence(client, name, Pending, PLANNED).await.planned);
         }
@@ -125,11 +129,9 @@ async fn only_its_own_breakers_block_a_fence_and_observe_mode_never_pages() {
     let lab = Lab::start(["a", "b"].map(|it| (it.to_owned(), Script::new())).into()).await;
     lab.set_policy(json!([]), "Never").await;
     let limit = r#"patch nodelivenesspolicy workers --type=merge -p {"spec":{"maxMarked":1}}"#;
-    run(&lab, limit).await;
+    lab.cluster.kubectl(limit).await;
     let outside = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "elsewhere"}});
-    swimlet_e2e::fencing::apply(&lab.cluster, &outside)
-        .await
-        .unwrap();
+    lab.cluster.apply(&outside).await.unwrap();
     lab.run(async {
         for (breaker, suppressed, reason) in [
             ("minority", "", "CircuitBreaker"),

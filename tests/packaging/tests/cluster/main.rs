@@ -86,15 +86,15 @@ async fn the_api_server_takes_pod_certificates() {
 async fn apply_in_turn(overlays: &[&str]) {
     let cluster = ControlPlane::start(Options::machine()).await.unwrap();
     let spire = file(&cluster, "spire.json", &cluster_spiffe_ids());
-    cluster.kubectl(&["apply", "-f", &spire]).await.unwrap();
+    cluster.kubectl(&["apply", "-f", &spire]).await;
     let wait = ["wait", "--for=condition=Established", "-f", &spire];
-    cluster.kubectl(&wait).await.unwrap();
+    cluster.kubectl(&wait).await;
     let strict = json!({
         "apiVersion": "v1", "kind": "Namespace",
         "metadata": { "name": "strict", "labels": { "pod-security.kubernetes.io/enforce": "restricted" } },
     });
     let strict = file(&cluster, "strict.json", &strict);
-    cluster.kubectl(&["apply", "-f", &strict]).await.unwrap();
+    cluster.kubectl(&["apply", "-f", &strict]).await;
 
     let folders = Vec::from_iter(
         overlays
@@ -104,7 +104,7 @@ async fn apply_in_turn(overlays: &[&str]) {
     for folder in std::iter::once("daemonset").chain(folders.iter().map(String::as_str)) {
         let shipped = repository().join(folder);
         let apply = ["apply", "--validate=strict", "-k", path(&shipped)];
-        cluster.kubectl(&apply).await.unwrap();
+        cluster.kubectl(&apply).await;
         for object in kustomize(folder).unwrap() {
             let mut pod = object["spec"]["template"].clone();
             if pod.is_null() {
@@ -116,7 +116,7 @@ async fn apply_in_turn(overlays: &[&str]) {
             pod["spec"]["hostNetwork"] = json!(false);
             let pod = file(&cluster, "pod.json", &pod);
             let create = ["create", "-n", "strict", "--dry-run=server", "-f", &pod];
-            cluster.kubectl(&create).await.unwrap();
+            cluster.kubectl(&create).await;
         }
     }
 }
@@ -128,8 +128,8 @@ async fn a_second_apply_changes_no_admission_policy() {
     // This overlay has every policy.
     let overlay = repository().join("daemonset/overlays/node-deletion");
     let apply = ["apply", "-k", path(&overlay)];
-    cluster.kubectl(&apply).await.unwrap();
-    let output = cluster.kubectl(&apply).await.unwrap();
+    cluster.kubectl(&apply).await;
+    let output = cluster.kubectl(&apply).await;
     let policies = output
         .lines()
         .filter(|line| line.starts_with("validatingadmissionpolicy"));
@@ -146,18 +146,18 @@ async fn helm_installs_and_upgrades() {
     let filled = r#"{"data": {"ca.key": "a2V5"}}"#;
     let in_namespace = |arguments: &[&'static str]| [&["-n", "swimlet-system"], arguments].concat();
     let patch = in_namespace(&["patch", "secret", "swimlet-ca", "-p", filled]);
-    cluster.kubectl(&patch).await.unwrap();
+    cluster.kubectl(&patch).await;
 
     run_helm(&cluster, "upgrade", &["--set=mode=enforce"]).await;
     let mode = in_namespace(&["get", "configmap", "swimlet", "-o=jsonpath={.data.mode}"]);
-    assert_eq!(cluster.kubectl(&mode).await.unwrap(), "enforce");
+    assert_eq!(cluster.kubectl(&mode).await, "enforce");
     let key = in_namespace(&[
         "get",
         "secret",
         "swimlet-ca",
         r"-o=jsonpath={.data.ca\.key}",
     ]);
-    assert_eq!(cluster.kubectl(&key).await.unwrap(), "a2V5");
+    assert_eq!(cluster.kubectl(&key).await, "a2V5");
 
     // Only a running aggregator can undo this.
     run_helm(
@@ -166,5 +166,5 @@ async fn helm_installs_and_upgrades() {
         &["--force-replace", "--server-side=false"],
     )
     .await;
-    assert_eq!(cluster.kubectl(&key).await.unwrap(), "");
+    assert_eq!(cluster.kubectl(&key).await, "");
 }

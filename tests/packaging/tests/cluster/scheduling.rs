@@ -38,10 +38,6 @@ const NODES: [(&str, &str, &str, &str); 6] = [
 #[tokio::test]
 async fn aggregators_take_spot_nodes_only_when_no_other_is_left() {
     let cluster = &ControlPlane::start(Options::machine()).await.unwrap();
-    let kubectl = async |command: String| {
-        let output = cluster.kubectl(&Vec::from_iter(command.split(' '))).await;
-        output.unwrap()
-    };
     for (name, key, value, cpu) in NODES {
         let labels =
             json!({ key: value, "kubernetes.io/os": "linux", "kubernetes.io/hostname": name });
@@ -49,12 +45,18 @@ async fn aggregators_take_spot_nodes_only_when_no_other_is_left() {
             "apiVersion": "v1", "kind": "Node", "metadata": { "name": name, "labels": labels },
             "status": { "capacity": { "cpu": cpu, "memory": "8Gi", "pods": "110" } },
         });
-        kubectl(format!("create -f {}", file(cluster, "node.json", &node))).await;
+        cluster
+            .kubectl(&format!("create -f {}", file(cluster, "node.json", &node)))
+            .await;
     }
-    kubectl("taint nodes --all node.kubernetes.io/not-ready-".to_owned()).await;
+    cluster
+        .kubectl("taint nodes --all node.kubernetes.io/not-ready-")
+        .await;
     run_helm(cluster, "install", &["--create-namespace"]).await;
     // No controller gives the quota the status without which it rejects every pod.
-    kubectl("delete resourcequota --all -n swimlet-system".to_owned()).await;
+    cluster
+        .kubectl("delete resourcequota --all -n swimlet-system")
+        .await;
     let mut scheduler = tokio::process::Command::from(Component::Scheduler.command().unwrap());
     scheduler.args(["--secure-port=0", "--leader-elect=false", "--kubeconfig"]);
     scheduler.arg(cluster.kubeconfig(&User::Admin).await.unwrap());
@@ -70,10 +72,12 @@ async fn aggregators_take_spot_nodes_only_when_no_other_is_left() {
     for (index, expected) in expected.into_iter().enumerate() {
         pod["metadata"]["name"] = json!(format!("p{index}"));
         let file = file(cluster, "pod.json", &pod);
-        kubectl(format!("create -n swimlet-system -f {file}")).await;
+        cluster
+            .kubectl(&format!("create -n swimlet-system -f {file}"))
+            .await;
         let node = eventually(Duration::from_mins(2), "a node", async || {
             let get = format!("get pod/p{index} -n swimlet-system -o=jsonpath={{.spec.nodeName}}");
-            Ok(Some(kubectl(get).await).filter(|node| !node.is_empty()))
+            Ok(Some(cluster.kubectl(&get).await).filter(|node| !node.is_empty()))
         });
         let node = node.await.unwrap();
         assert!(node.starts_with(expected), "pod {index} runs on {node}");

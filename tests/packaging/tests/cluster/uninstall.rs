@@ -21,14 +21,13 @@ async fn warns(cluster: &ControlPlane, mut command: Command, line: &str) -> bool
     printed.contains(WARNING)
 }
 
-fn kubectl() -> Command {
-    Component::Kubectl.command().unwrap()
-}
-
 /// The API server loads a changed policy within a second or so.
 async fn wait_for_policy(cluster: &ControlPlane) {
     let line = "-n swimlet-system delete deployment swimlet-aggregator --dry-run=server";
-    let is_loaded = async || Ok(warns(cluster, kubectl(), line).await.then_some(()));
+    let is_loaded = async || {
+        let kubectl = Component::Kubectl.command().unwrap();
+        Ok(warns(cluster, kubectl, line).await.then_some(()))
+    };
     let loaded = eventually(Duration::from_secs(60), "the policy", is_loaded);
     loaded.await.unwrap();
 }
@@ -43,7 +42,7 @@ async fn every_uninstall_warns_and_none_is_refused() {
         assert!(warns(cluster, helm().unwrap(), line).await);
         let kinds = "validatingadmissionpolicies,validatingadmissionpolicybindings,deployments";
         let left = cluster.kubectl(&["get", kinds, "-A", "-o=name"]).await;
-        assert_eq!(left.unwrap(), "");
+        assert_eq!(left, "");
     };
     run_helm(cluster, "install", &["--create-namespace"]).await;
     wait_for_policy(cluster).await;
@@ -54,7 +53,7 @@ async fn every_uninstall_warns_and_none_is_refused() {
     // Nothing can be created in a terminating namespace, and no controller empties this one.
     run_helm(cluster, "install", &[]).await;
     let delete = ["delete", "namespace", "swimlet-system", "--wait=false"];
-    cluster.kubectl(&delete).await.unwrap();
+    cluster.kubectl(&delete).await;
     uninstalls().await;
 }
 
@@ -63,7 +62,8 @@ async fn an_uninstall_with_kustomize_warns_too() {
     let cluster = &ControlPlane::start(Options::machine()).await.unwrap();
     let manifests = repository().join("daemonset");
     let apply = ["apply", "-k", path(&manifests)];
-    cluster.kubectl(&apply).await.unwrap();
+    cluster.kubectl(&apply).await;
     wait_for_policy(cluster).await;
-    assert!(warns(cluster, kubectl(), "delete -k daemonset --wait=false").await);
+    let kubectl = Component::Kubectl.command().unwrap();
+    assert!(warns(cluster, kubectl, "delete -k daemonset --wait=false").await);
 }

@@ -18,7 +18,7 @@ pub(super) async fn pod_template(cluster: &ControlPlane, workload: &str) -> Valu
         workload,
         "-o=jsonpath={.spec.template}",
     ];
-    serde_json::from_str(&cluster.kubectl(&get).await.unwrap()).unwrap()
+    serde_json::from_str(&cluster.kubectl(&get).await).unwrap()
 }
 
 /// Creates a Linux node, or replaces its taints.
@@ -28,11 +28,11 @@ async fn set_node(cluster: &ControlPlane, name: &str, role: &str, taints: Value)
         "metadata": { "name": name, "labels": { role: "", "kubernetes.io/os": "linux" } },
     });
     let node = file(cluster, "node.json", &node);
-    cluster.kubectl(&["apply", "-f", &node]).await.unwrap();
+    cluster.kubectl(&["apply", "-f", &node]).await;
     // Admission gives every new Node the taint not-ready, which this removes.
     let patch = json!({ "spec": { "taints": taints } }).to_string();
     let patch = ["patch", "node", name, "--type=merge", "-p", &patch];
-    cluster.kubectl(&patch).await.unwrap();
+    cluster.kubectl(&patch).await;
 }
 
 /// Whether aggregators require control-plane nodes after an upgrade to these values.
@@ -97,8 +97,8 @@ async fn a_small_cluster_gets_one_aggregator_per_node_and_a_note() {
     for nodes in 1..=3 {
         set_node(cluster, &format!("n{nodes}"), "worker", json!([])).await;
         let notes = run_helm(cluster, "upgrade", &["--install", "--create-namespace"]).await;
-        let replicas = cluster.kubectl(&Vec::from_iter(get.split(' '))).await;
-        assert_eq!(replicas.unwrap(), nodes.to_string());
+        let replicas = cluster.kubectl(get).await;
+        assert_eq!(replicas, nodes.to_string());
         let note = format!("only {nodes} of the 3 Linux nodes");
         assert_eq!(notes.contains(&note), nodes < 3, "{notes}");
     }
@@ -121,7 +121,7 @@ async fn the_api_server_takes_every_value_and_then_a_heartbeat_request() {
     pod["metadata"]["name"] = json!("agent");
     let pod = file(&cluster, "pod.json", &pod);
     let create = ["create", "-n", "swimlet-system", "-f", &pod];
-    cluster.kubectl(&create).await.unwrap();
+    cluster.kubectl(&create).await;
 
     let set_seconds = async |index: usize, key: &str| {
         let toleration = format!("/spec/tolerations/{index}");
@@ -141,7 +141,7 @@ async fn the_api_server_takes_every_value_and_then_a_heartbeat_request() {
             user,
             &patch,
         ];
-        cluster.kubectl(&command).await
+        cluster.try_kubectl(&command).await
     };
     eventually(Duration::from_mins(1), "the policy to apply", async || {
         let refusal = set_seconds(1, "spot").await.err();

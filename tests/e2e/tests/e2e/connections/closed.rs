@@ -165,7 +165,7 @@ pub(crate) async fn node_deleted(world: World) -> World {
     world.kill(&node);
     wait_metric(&world.nodes[..1], ADDRESSES, |addresses| addresses > 0.0).await;
     let delete = ["delete", "node", node.name()];
-    world.control_plane.kubectl(&delete).await.unwrap();
+    world.kubectl(&delete).await;
     sleep(SWEEPS).await;
     trial.affected.assert_open().await;
     signal_cleaners(&world, Signal::CONT);

@@ -74,11 +74,9 @@ pub(crate) async fn lost_peers(world: World) -> World {
 /// A held node dies, and Kubernetes marks it. Its connections are closed only once the hold is removed.
 pub(crate) async fn hold(world: World) -> World {
     let (node, trial) = connect(&world, 0).await;
-    kubectl(
-        &world,
-        &["annotate", "node", node.name(), "swimlet.dev/hold=a drill"],
-    )
-    .await;
+    world
+        .kubectl(&["annotate", "node", node.name(), "swimlet.dev/hold=a drill"])
+        .await;
     world.kill(&node);
     no_order_for(&world, OUTAGE).await;
     // Later, redis-cli's own keepalive may end its connection.
@@ -86,11 +84,9 @@ pub(crate) async fn hold(world: World) -> World {
     wait_unknown(&world, &node).await;
     no_order_for(&world, SWEEPS).await;
     trial.affected.assert_open().await;
-    kubectl(
-        &world,
-        &["annotate", "node", node.name(), "swimlet.dev/hold-"],
-    )
-    .await;
+    world
+        .kubectl(&["annotate", "node", node.name(), "swimlet.dev/hold-"])
+        .await;
     trial.affected.wait_closed().await;
     revive(&world, &node).await;
     trial.healthy.assert_working().await;
@@ -100,29 +96,25 @@ pub(crate) async fn hold(world: World) -> World {
 /// All of swimlet's pods are replaced, while the server drains as in its own rollout.
 pub(crate) async fn rollout(world: World) -> World {
     let (_, trial) = connect(&world, 0).await;
-    kubectl(
-        &world,
-        &[
+    world
+        .kubectl(&[
             "delete",
             "pod",
             &trial.victim.name,
             "--grace-period=900",
             "--wait=false",
-        ],
-    )
-    .await;
+        ])
+        .await;
     let rollout = ["-n", NAMESPACE, "rollout"];
-    kubectl(
-        &world,
-        &[&rollout[..], &["restart", "daemonsets,deployments"]].concat(),
-    )
-    .await;
+    world
+        .kubectl(&[&rollout[..], &["restart", "daemonsets,deployments"]].concat())
+        .await;
     let status = [
         &rollout[..],
         &["status", "--timeout=20s", "daemonsets,deployments"],
     ]
     .concat();
-    let is_done = async || world.control_plane.kubectl(&status).await.map(Some);
+    let is_done = async || world.try_kubectl(&status).await.map(Some);
     eventually(10 * SOON, "the rollout", is_done).await.unwrap();
     wait_for_cleaners(&world).await;
     no_order_for(&world, SWEEPS).await;
@@ -194,10 +186,6 @@ async fn wait_unknown(world: &World, node: &Node) {
     let is_unknown =
         async || Ok((world.ready(node.name()).await?.status == "Unknown").then_some(()));
     eventually(2 * SOON, "the mark", is_unknown).await.unwrap();
-}
-
-async fn kubectl(world: &World, arguments: &[&str]) {
-    world.control_plane.kubectl(arguments).await.unwrap();
 }
 
 fn ip(node: &Node, arguments: &str) {

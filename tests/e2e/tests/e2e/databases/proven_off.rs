@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kube::ResourceExt;
 use serde_json::json;
-use swimlet_e2e::fencing::{self, Bmcs, Kind, Workload, kubectl};
+use swimlet_e2e::fencing::{self, Bmcs, Kind, Workload};
 use swimlet_e2e::{NAMESPACE, World, median};
 use swimlet_rig::{Node, holds};
 use tokio::time::Instant;
@@ -85,7 +85,7 @@ pub(crate) async fn device_reports_on(world: World) -> World {
     stays_unchanged(cut + MARKED_BY).await;
     assert_eq!(bmcs.take_command(node.name()), None);
     let logs = format!("-n {NAMESPACE} logs --tail=-1 -l app.kubernetes.io/component=fencer");
-    let logs = kubectl(&world.control_plane, &logs).await.unwrap();
+    let logs = world.kubectl(&logs).await;
     assert!(logs.contains("the power reading does not end"), "{logs}");
     world.settled().await;
     world
@@ -114,7 +114,7 @@ async fn fail_over(world: &World, bmcs: &Bmcs, node: &Node, name: &str) -> Failo
         .iter()
         .map(|client| client.unblocked(crashed).unwrap());
     let delete = format!("delete statefulset {name} --wait=false");
-    kubectl(&world.control_plane, &delete).await.unwrap();
+    world.kubectl(&delete).await;
     bmcs.switch(node, true);
     world.wait_returned(node).await;
     world.settled().await;
@@ -136,7 +136,7 @@ async fn set_policy(world: &World, bmcs: &Bmcs, delay_s: u32) {
 async fn claim_off(world: &World, account: &str, node: &str, uid: &str) -> String {
     const SEND: &str = r#"exec 3<>/dev/tcp/127.0.0.1/10273; printf %s "$0" >&3; cat <&3"#;
     let create = format!("-n {NAMESPACE} create token {account} --audience=swimlet");
-    let token = kubectl(&world.control_plane, &create).await.unwrap();
+    let token = world.kubectl(&create).await;
     let body = json!({"uid": uid, "age_ms": 0}).to_string();
     let request = format!(
         "POST /v1/delays/{node} HTTP/1.0\r\nswimlet-token: {}\r\n\

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use kube::api::{Api, PostParams};
 use serde_json::{Value, json};
-use swimlet_e2e::fencing::{self, Kind, Workload, bound_claim, host_programs, hostnames, on_hosts};
+use swimlet_e2e::fencing::{Kind, Workload, bound_claim, host_programs, hostnames, on_hosts};
 use swimlet_e2e::{SOON, World};
 use swimlet_rig::{BUSYBOX_IMAGE, Component, eventually};
 
@@ -24,34 +24,26 @@ pub(super) const WORKLOADS: [(&str, &str); 8] = [
     ("Deployment", "guarded"),
 ];
 
-pub(super) async fn kubectl(world: &World, line: &str) -> String {
-    fencing::kubectl(&world.control_plane, line).await.unwrap()
-}
-
 async fn apply(world: &World, objects: &[Value]) {
     let list = json!({"apiVersion": "v1", "kind": "List", "items": objects});
-    fencing::apply(&world.control_plane, &list).await.unwrap();
+    world.apply(&list).await.unwrap();
 }
 
 pub(super) async fn create(world: &World) {
     world.control_plane.install_csi_driver().await.unwrap();
-    kubectl(world, &format!("cordon {SPARE}")).await;
+    world.kubectl(&format!("cordon {SPARE}")).await;
     let binding = "create clusterrolebinding elected --serviceaccount=default:default";
-    kubectl(
-        world,
-        &format!("{binding} --clusterrole=system:kube-controller-manager"),
-    )
-    .await;
-    kubectl(
-        world,
-        "create role elected --verb=get,update --resource=leases",
-    )
-    .await;
-    kubectl(
-        world,
-        "create rolebinding elected --role=elected --serviceaccount=default:default",
-    )
-    .await;
+    world
+        .kubectl(&format!(
+            "{binding} --clusterrole=system:kube-controller-manager"
+        ))
+        .await;
+    world
+        .kubectl("create role elected --verb=get,update --resource=leases")
+        .await;
+    world
+        .kubectl("create rolebinding elected --role=elected --serviceaccount=default:default")
+        .await;
     Workload::create(world, Kind::StatefulSet, "db", &[VICTIM, SPARE]).await;
     let mut local = bound_claim("local");
     let terms = json!({"nodeSelectorTerms": [hostnames("In", &[VICTIM])]});
@@ -74,7 +66,9 @@ pub(super) async fn create(world: &World) {
 
 /// Makes the changes that `impact` describes in words.
 pub(super) async fn apply_other_changes(world: &World) {
-    kubectl(world, "scale deployment single guard --replicas=2").await;
+    world
+        .kubectl("scale deployment single guard --replicas=2")
+        .await;
     let changed = [
         service("spread", false),
         elected(15),
@@ -85,9 +79,9 @@ pub(super) async fn apply_other_changes(world: &World) {
 
 /// Restarts all workloads, with the first replica and the leader on the victim.
 pub(super) async fn place(world: &World) {
-    kubectl(world, &format!("cordon {SPARE}")).await;
-    kubectl(world, "delete pods -l app!=guarded").await;
-    kubectl(world, "delete leases --all").await;
+    world.kubectl(&format!("cordon {SPARE}")).await;
+    world.kubectl("delete pods -l app!=guarded").await;
+    world.kubectl("delete leases --all").await;
     let is_placed = async || {
         let (holder, pods) = (
             lease_holder(world).await?,
@@ -102,7 +96,7 @@ pub(super) async fn place(world: &World) {
     eventually(2 * SOON, "the leader and the webhook", is_placed)
         .await
         .unwrap();
-    kubectl(world, "delete pods -l app=guarded").await;
+    world.kubectl("delete pods -l app=guarded").await;
     for (_, name) in WORKLOADS {
         let is_ready = async || Workload::named(world, name).ready(None).await;
         assert_eq!(
@@ -110,8 +104,10 @@ pub(super) async fn place(world: &World) {
             VICTIM
         );
     }
-    kubectl(world, &format!("uncordon {SPARE}")).await;
-    kubectl(world, "wait pods --all --for=condition=Ready --timeout=60s").await;
+    world.kubectl(&format!("uncordon {SPARE}")).await;
+    world
+        .kubectl("wait pods --all --for=condition=Ready --timeout=60s")
+        .await;
 }
 
 pub(super) async fn lease_holder(world: &World) -> Result<String> {

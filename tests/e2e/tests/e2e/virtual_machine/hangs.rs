@@ -6,7 +6,6 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use swimlet_e2e::connections::App;
-use swimlet_e2e::fencing::apply;
 use swimlet_e2e::{Mode, Setup, World};
 use swimlet_protocol::Role;
 use swimlet_rig::{BUSYBOX_IMAGE, VirtualMachine, eventually};
@@ -40,7 +39,7 @@ async fn start_pod(world: &World, name: &str, image: &str, command: Value, cpu: 
     eventually(BOOT, "the guest's Node", is_registered)
         .await
         .unwrap();
-    apply(&world.control_plane, &pod).await.unwrap();
+    world.apply(&pod).await.unwrap();
 }
 
 /// Boots the guest. As on a host that has run for a while, only the pages in use remain cached.
