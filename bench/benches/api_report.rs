@@ -107,7 +107,7 @@ async fn kubelet_killed(world: &World) -> Value {
     without_kubelet.kubelet().kill().unwrap();
     let began = Instant::now();
     let ready = loop {
-        let ready = world.ready(without_kubelet.name()).await;
+        let ready = world.ready_condition(without_kubelet.name()).await;
         if let Ok(ready) = ready
             && ready.status == "Unknown"
         {
@@ -118,6 +118,6 @@ async fn kubelet_killed(world: &World) -> Value {
     json!({
         "written_after_s": began.elapsed().as_secs_f64(),
         "reason": ready.reason,
-        "writes_about_the_node_whose_agent_died": world.writes_to(without_agent.name()),
+        "writes_about_the_node_whose_agent_died": world.status_writes_to(without_agent.name()),
     })
 }

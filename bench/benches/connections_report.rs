@@ -30,7 +30,7 @@ async fn main() -> ExitCode {
     let mut release = Release::current().clone();
     release.install.extend(cleaner_flags(Mode::Enforce));
     world.install(&release, Mode::Enforce).await;
-    world.settled().await;
+    world.wait_healthy().await;
     wait_for_cleaners(&world).await;
     let figures = json!({
         "limit_s": LIMIT.as_secs(),
@@ -49,7 +49,7 @@ async fn measure(world: World, trials: usize) -> Value {
     let mut times = BTreeMap::<String, Vec<u128>>::new();
     for index in 0..trials {
         if index > 0 {
-            world.revive(&world.victim(index - 1)).await;
+            world.power_on_and_rejoin(&world.victim(index - 1)).await;
         }
         let node = world.victim(index);
         let trial = workload.connect(&world, node.name()).await;

@@ -121,7 +121,7 @@ async fn start(setup: Setup, with_swimlet: bool) -> Candidate {
 
 impl Candidate {
     async fn measure(mut self) -> Value {
-        let service = self.world.serve(&self.world.nodes).await;
+        let service = self.world.deploy_web_servers(&self.world.nodes).await;
         let began = Timestamp::now();
         sleep(STEADY).await;
         // The kubelets' Leases, and swimlet's own.
@@ -161,7 +161,7 @@ impl Candidate {
         let node = self.standby_control_plane_node().await;
         self.connect_a_worker_to(&node).await;
         let began = Timestamp::now();
-        node.die().unwrap();
+        node.cut_power().unwrap();
         sleep(self.grace_period + OUTAGE_MARGIN).await;
         // Until the dead node is marked, no living one was at risk either.
         self.world.wait_ready(node.name(), "Unknown", None).await;

@@ -48,7 +48,7 @@ async fn main() -> ExitCode {
     let victim = &alone.nodes[2];
     let stranded = deploy(&alone, victim, "alone", &KINDS).await;
     let crashed = Instant::now();
-    victim.die().unwrap();
+    victim.cut_power().unwrap();
     let trials = async {
         let (mut crashes, mut cut_offs) = (json!({}), Vec::new());
         for (pass, method) in METHODS.into_iter().enumerate() {
@@ -64,7 +64,7 @@ async fn main() -> ExitCode {
         }
         (crashes, cut_offs)
     };
-    let (crashes, cut_offs) = bmcs.serve(world.workers(), trials).await;
+    let (crashes, cut_offs) = bmcs.control_power_during(world.workers(), trials).await;
     world.assert_no_member_crashed().await;
 
     let mut in_tree = json!({"waited_s": crashed.elapsed().as_secs()});
@@ -111,7 +111,7 @@ async fn deploy_all(world: &World, label: &str, kinds: &[(Kind, &str)]) -> Vec<V
     world.kubectl(delete).await;
     let workers = world.workers().iter();
     let workloads = join_all(workers.map(|node| deploy(world, node, label, kinds))).await;
-    world.settled().await;
+    world.wait_healthy().await;
     workloads
 }
 
@@ -131,8 +131,8 @@ async fn set_method(world: &World, bmcs: &Bmcs, emulator: &str) {
 /// swimlet waits longer from a node's third failure in 30 minutes. Only the aggregators' memory
 /// has that count.
 async fn reset_flap_damping(world: &World) {
-    for place in world.places() {
-        world.signal(Role::Aggregator, place, Signal::TERM);
+    for host in world.aggregator_nodes() {
+        world.signal(Role::Aggregator, host, Signal::TERM);
     }
     sleep(Duration::from_secs(3)).await;
 }
@@ -148,7 +148,8 @@ async fn crash_each(world: &World, bmcs: &Bmcs, pass: usize) -> Value {
             let is_ready = async || workload.ready(Some(node)).await.unwrap().is_some();
             time_until(crashed, is_ready).await
         };
-        let is_marked = async || world.ready(node.name()).await.unwrap().status == "Unknown";
+        let is_marked =
+            async || world.ready_condition(node.name()).await.unwrap().status == "Unknown";
         let marked = time_until(crashed, is_marked).await;
         let (plain, volume) = join(moved(&workloads[0]), moved(&workloads[1])).await;
         eprintln!(
@@ -157,7 +158,7 @@ async fn crash_each(world: &World, bmcs: &Bmcs, pass: usize) -> Value {
         );
         trials.push([marked, plain, volume]);
         bmcs.switch(node, true);
-        world.wait_returned(node).await;
+        world.wait_fence_completed(node).await;
         wait_agent(world, node).await;
         for workload in workloads {
             workload.handover().unwrap();
@@ -189,7 +190,7 @@ async fn cut_off_each(world: &World, pass: usize) -> Vec<anyhow::Result<Duration
         node.link_down().unwrap();
         let cut = workload.turns()[0].last;
         workload.wait_ready(Some(node)).await;
-        let fence = world.wait_returned(node).await;
+        let fence = world.wait_fence_completed(node).await;
         wait_agent(world, node).await;
         let (ran_on, gap) = (workload.turns()[0].last - cut, workload.handover());
         eprintln!(

@@ -205,7 +205,7 @@ impl Host {
     ///
     /// # Errors
     /// As for [`Host::link_down`].
-    pub fn die(&self) -> Result<()> {
+    pub fn cut_power(&self) -> Result<()> {
         self.link_down()?;
         self.kill_all()
     }

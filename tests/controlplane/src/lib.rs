@@ -10,7 +10,7 @@
 //!
 //! let cluster = ControlPlane::start(Options::namespaces()).await?;
 //! let node = cluster.add_node(&NodeSpec::new("a").zone("z1")).await?;
-//! node.die()?;
+//! node.cut_power()?;
 //! node.power_on()?;
 //! # Ok(())
 //! # }
@@ -51,5 +51,5 @@ pub use options::{DeadConnections, NetworkMode, Options};
 pub use process::{Process, output_of};
 pub use rustix::process::Signal;
 pub use user::{User, kubeconfig_of};
-pub use wait::{eventually, holds};
+pub use wait::{consistently, eventually};
 pub use workdir::{remove_abandoned, repository, target_dir};

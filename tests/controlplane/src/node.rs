@@ -83,7 +83,7 @@ impl NodeSpec {
 
 /// A host with a real kubelet, containerd and kube-proxy. The handle is cheap to clone.
 ///
-/// [`Host::die`] cuts its power; its disk survives until [`Node::power_on`].
+/// [`Host::cut_power`] cuts its power; its disk survives until [`Node::power_on`].
 #[derive(Clone)]
 pub struct Node {
     host: Host,
@@ -222,13 +222,13 @@ impl Node {
     /// gets SIGTERM while the network is up, and the power goes 3 s later.
     ///
     /// # Errors
-    /// As for [`Host::die`].
+    /// As for [`Host::cut_power`].
     pub async fn shut_down(&self) -> Result<()> {
         // First, so that it restarts no container.
         self.kubelet().kill()?;
         self.signal_all(Signal::TERM);
         tokio::time::sleep(SHUTDOWN_GRACE).await;
-        self.die()
+        self.cut_power()
     }
 
     /// Shuts down in order and boots again.

@@ -42,7 +42,7 @@ pub async fn eventually<T>(
 ///
 /// # Errors
 /// When `check` yields `false` or fails, with `what` should have held.
-pub async fn holds(
+pub async fn consistently(
     duration: Duration,
     what: &str,
     mut check: impl AsyncFnMut() -> Result<bool>,

@@ -295,7 +295,7 @@ async fn a_dead_host_is_silent_and_a_living_one_refuses() {
     let sleeper = b
         .spawn("sleeper", Command::new("sleep").arg("1000"))
         .unwrap();
-    b.die().unwrap();
+    b.cut_power().unwrap();
     assert!(!sleeper.is_running());
     assert!(!b.kubelet().is_running());
     assert_eq!(port(b.address(), kubelet).await, Port::Silent);
@@ -345,41 +345,41 @@ async fn faults_of_the_network_come_and_go() {
     comes_to_reach(a, b).await;
     comes_to_reach(switch, b).await;
 
-    b.cut_from(&[a.address()]).unwrap();
+    b.block_peers(&[a.address()]).unwrap();
     assert!(!reaches(a, b));
     comes_to_reach(switch, b).await;
-    b.heal().unwrap();
+    b.clear_firewall().unwrap();
     comes_to_reach(a, b).await;
 
-    a.cut_root_from((b.address(), 9).into()).unwrap();
+    a.block_root_from((b.address(), 9).into()).unwrap();
     assert!(!reaches(a, b));
     let other_user = async || Ok(user_reaches(65_532, a, b).then_some(()));
     eventually(DEADLINE, "another user to pass", other_user)
         .await
         .unwrap();
-    a.heal().unwrap();
+    a.clear_firewall().unwrap();
     comes_to_reach(a, b).await;
 
     for direction in [Direction::In, Direction::Out] {
-        b.mute(direction).unwrap();
+        b.drop_all_packets(direction).unwrap();
         assert!(!reaches(a, b), "{direction:?}");
-        b.heal().unwrap();
+        b.clear_firewall().unwrap();
         comes_to_reach(a, b).await;
     }
 
     b.block_tcp(9).unwrap();
     assert!(!reaches(a, b));
-    b.heal().unwrap();
+    b.clear_firewall().unwrap();
     comes_to_reach(a, b).await;
 
     b.reject_tcp(9).unwrap();
     comes_to_reach(a, b).await;
-    b.heal().unwrap();
+    b.clear_firewall().unwrap();
 
     comes_to_reach_by_udp(b).await;
     b.block_udp(9).unwrap();
     assert!(!udp_reaches(b));
-    b.heal().unwrap();
+    b.clear_firewall().unwrap();
     comes_to_reach_by_udp(b).await;
 
     b.link_down().unwrap();

@@ -11,7 +11,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
 use clap::Parser;
-use swimlet_e2e::{Mode, Release, Setup, World, chaos, programs};
+use swimlet_e2e::{Mode, Release, Setup, World, chaos, kubectl_folder};
 use swimlet_rig::{Component, User};
 
 const USAGE: &str = "usage: cluster COMMAND
@@ -71,13 +71,13 @@ async fn inject_faults(arguments: &[String]) -> Result<ExitCode> {
 async fn playground(mode: Mode) -> Result<()> {
     println!("Starting six nodes, three of them with the control plane, and installing swimlet.");
     let world = World::start(Setup::new(6, 3), mode).await;
-    world.serve(&world.nodes).await;
+    world.deploy_web_servers(&world.nodes).await;
     let kubeconfig = world.control_plane.kubeconfig(&User::Admin).await?;
     println!(
         "In another terminal:\n\n  export KUBECONFIG={} PATH={}:$PATH\n  kubectl swimlet status\n\n\
          The Service web has a pod on each node, node-1 to node-6.\n{HELP}",
         kubeconfig.display(),
-        programs(&world).display(),
+        kubectl_folder(&world).display(),
     );
     for line in std::io::stdin().lock().lines() {
         let line = line?;
@@ -96,7 +96,7 @@ async fn obey(world: &World, line: &str) -> Result<()> {
     let node = world.nodes.iter().find(|node| node.name() == name);
     let node = node.with_context(|| format!("there is no node {name}"))?;
     match command {
-        "kill" => node.die(),
+        "kill" => node.cut_power(),
         "revive" => node.power_on(),
         "shutdown" => node.shut_down().await,
         "reboot" => node.reboot().await,

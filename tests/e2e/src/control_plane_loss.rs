@@ -124,7 +124,7 @@ impl Series {
     /// Starts the web servers.
     pub async fn new(world: World) -> Self {
         Self {
-            service: world.serve(&world.nodes).await,
+            service: world.deploy_web_servers(&world.nodes).await,
             has_swimlet: !world.pods(Role::Agent).await.unwrap().is_empty(),
             controllers: None,
             rotation: world.nodes.clone(),
@@ -142,7 +142,7 @@ impl Series {
     ///
     /// It fails if a controller loses its connection to a live API server.
     pub async fn cut_power(&mut self, leads: Leads) -> Loss {
-        let (victim, survivors) = self.arrange(leads).await;
+        let (victim, survivors) = self.prepare_victim(leads).await;
         self.wait_until_served(&survivors).await;
         let history = History::record(&self.world, &survivors).await;
         let clock = self
@@ -155,7 +155,7 @@ impl Series {
 
         let (cut, cut_at) = (Instant::now(), Timestamp::now());
         let dying = victim.clone();
-        let dying = tokio::task::spawn_blocking(move || dying.die());
+        let dying = tokio::task::spawn_blocking(move || dying.cut_power());
         let marks = history.wait_marks(&victim, cut).await;
         dying.await.unwrap().unwrap();
         self.wait_until_served(&survivors).await;
@@ -196,13 +196,13 @@ impl Series {
             self.world.wait_endpoint(node, true).await;
         }
         if self.has_swimlet {
-            self.world.settled().await;
+            self.world.wait_healthy().await;
         }
     }
 
     /// Chooses a victim, and gives it its roles and the watches of the other aggregators. Returns it and the survivors.
     /// From now on the admin's client talks to a survivor.
-    pub async fn arrange(&mut self, leads: Leads) -> (Node, Vec<Node>) {
+    pub async fn prepare_victim(&mut self, leads: Leads) -> (Node, Vec<Node>) {
         let mut index = 0;
         if self.has_swimlet {
             let leader = self.world.leader().await;

@@ -115,7 +115,7 @@ impl World {
     /// The nodes without an aggregator.
     #[must_use]
     pub fn workers(&self) -> &[Node] {
-        &self.nodes[self.places().len()..]
+        &self.nodes[self.aggregator_nodes().len()..]
     }
 
     /// Enables the fencer on the aggregators' nodes.
@@ -128,11 +128,11 @@ impl World {
 
     /// Enables the fencer on the aggregators' nodes, with these further Helm values.
     pub async fn install_fencer_with(&self, mut fencer: Value) {
-        let places = Vec::from_iter(self.places().iter().map(|it| it.name()));
+        let hosts = Vec::from_iter(self.aggregator_nodes().iter().map(|it| it.name()));
         fencer["enabled"] = json!(true);
         fencer["secrets"] = json!(["swimlet-fencing", "ipmi"]);
         fencer["agents"] = json!(AGENTS);
-        fencer["affinity"] = on_hosts("In", &places);
+        fencer["affinity"] = on_hosts("In", &hosts);
         let values = format!("--set-json=fencer={fencer}");
         self.helm_upgrade(&[&values]).await;
         let rollout = format!("-n {NAMESPACE} rollout status deployment/swimlet-fencer");
@@ -165,7 +165,7 @@ impl World {
     }
 
     /// Waits until a fenced node is back and has lost the taint.
-    pub async fn wait_returned(&self, node: &Node) -> NodeFenceStatus {
+    pub async fn wait_fence_completed(&self, node: &Node) -> NodeFenceStatus {
         let status = wait_fence(&self.client, node.name(), Phase::Completed, "Returned").await;
         self.wait_untainted(node).await;
         status

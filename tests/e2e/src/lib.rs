@@ -12,19 +12,19 @@ pub mod connections;
 pub mod control_plane_loss;
 pub mod fencing;
 mod history;
-mod ledger;
-mod person;
+mod mark_counter;
+mod plugin;
 mod power_loss;
 mod release;
 mod traffic;
 mod webhook;
 mod world;
 
-pub use ledger::Ledger;
-pub use person::programs;
+pub use mark_counter::MarkCounter;
+pub use plugin::kubectl_folder;
 pub use power_loss::{PowerLoss, median};
 pub use release::Release;
 pub use webhook::{Webhook, WebhookFault};
 pub use world::{
-    MESH_PORTS, Mode, NAMESPACE, SOON, Setup, World, is_ready, is_write, ready_of, untouched,
+    MESH_PORTS, Mode, NAMESPACE, SOON, Setup, World, is_ready, is_write, ready_of, stable_fields,
 };

@@ -33,7 +33,7 @@ pub struct PowerLoss {
 
 impl PowerLoss {
     /// Cuts the power of `victim` while the first node sends requests to `service`, the address
-    /// from [`World::serve`]. The victim stays off.
+    /// from [`World::deploy_web_servers`]. The victim stays off.
     pub async fn measure(world: &World, victim: &Node, service: SocketAddr) -> Self {
         let client = &world.nodes[0];
         Traffic::wait_until_served(client, service).await;
@@ -42,7 +42,7 @@ impl PowerLoss {
         let cut = Instant::now();
         let victim_of_thread = victim.clone();
         // Tearing the node down takes a while, and the clock is running.
-        let dying = tokio::task::spawn_blocking(move || victim_of_thread.die());
+        let dying = tokio::task::spawn_blocking(move || victim_of_thread.cut_power());
         let mut seen = [None; 4];
         while seen.contains(&None) {
             assert!(cut.elapsed() < DEADLINE, "{}: only {seen:?}", victim.name());
@@ -69,15 +69,15 @@ impl PowerLoss {
 
 /// Which of the four stages of a [`PowerLoss`] a node has reached.
 async fn stages(world: &World, node: &Node) -> [bool; 4] {
-    let ready = world.ready(node.name()).await;
+    let ready = world.ready_condition(node.name()).await;
     if !ready.is_ok_and(|ready| ready.status == "Unknown") {
         // The others follow from it, and polling them would keep the API server busy.
         return [false; 4];
     }
     let (taints, pod, serving) = tokio::join!(
         world.unreachable_taints(node.name()),
-        world.pod_is_ready(node),
-        world.serving()
+        world.is_web_pod_ready(node),
+        world.nodes_with_ready_endpoints()
     );
     [
         true,

@@ -11,7 +11,7 @@ use kube::api::{Api, ListParams};
 use kube::{Client, ResourceExt};
 use swimlet_protocol::Role;
 use swimlet_rig::{
-    AuditEvent, ControlPlane, Host, Node, User, eventually, holds, http_get, metric,
+    AuditEvent, ControlPlane, Host, Node, User, consistently, eventually, http_get, metric,
 };
 
 mod install;
@@ -52,7 +52,7 @@ impl Deref for World {
 impl World {
     /// The nodes that run an aggregator.
     #[must_use]
-    pub fn places(&self) -> &[Node] {
+    pub fn aggregator_nodes(&self) -> &[Node] {
         &self.nodes[..AGGREGATORS]
     }
 
@@ -70,13 +70,13 @@ impl World {
 
     /// Waits until every Node is Ready, every member knows every other and the paths to
     /// all kubelets, and one aggregator leads.
-    pub async fn settled(&self) {
+    pub async fn wait_healthy(&self) {
         eventually(
             2 * SOON,
             "all nodes to be Ready and known to all members",
             async || {
                 for node in &self.nodes {
-                    let ready = self.ready(node.name()).await?;
+                    let ready = self.ready_condition(node.name()).await?;
                     anyhow::ensure!(
                         ready.status == "True",
                         "{} is {}",
@@ -93,14 +93,14 @@ impl World {
                     );
                     let paths = metric(&metrics, "swimlet_baseline_paths")?;
                     anyhow::ensure!(
-                        paths as usize >= self.paths_of_a_node(),
+                        paths as usize >= self.min_monitored_kubelets(),
                         "{} has {paths} paths",
                         node.name()
                     );
                 }
                 let mut leaders = 0.0;
-                for place in self.places() {
-                    let metrics = self.scrape(Role::Aggregator, place).await?;
+                for host in self.aggregator_nodes() {
+                    let metrics = self.scrape(Role::Aggregator, host).await?;
                     let alive = metric(&metrics, "swimlet_nodes{verdict=\"Alive\"}")?;
                     anyhow::ensure!(
                         alive as usize == self.nodes.len(),
@@ -118,7 +118,7 @@ impl World {
 
     /// The minimum number of kubelet ports that an agent monitors. With up to 11 members, it monitors all other nodes.
     /// Above that it monitors about ten members, which may include aggregators.
-    fn paths_of_a_node(&self) -> usize {
+    fn min_monitored_kubelets(&self) -> usize {
         const FULL_MESH: usize = 11;
         const SURELY: usize = 5;
         let others = self.nodes.len() - 1;
@@ -132,13 +132,13 @@ impl World {
     /// The node of the aggregator that leads.
     pub async fn leader(&self) -> Node {
         eventually(SOON, "an aggregator to lead", async || {
-            for place in self.places() {
+            for host in self.aggregator_nodes() {
                 let metrics = self
-                    .scrape(Role::Aggregator, place)
+                    .scrape(Role::Aggregator, host)
                     .await
                     .unwrap_or_default();
                 if metric(&metrics, "swimlet_aggregator_leader").unwrap_or(0.0) == 1.0 {
-                    return Ok(Some(place.clone()));
+                    return Ok(Some(host.clone()));
                 }
             }
             Ok(None)
@@ -151,10 +151,14 @@ impl World {
     pub async fn verdicts_page(&self) -> (String, String) {
         const GET: &str = "exec 3<>/dev/tcp/127.0.0.1/10273; \
             printf 'GET /v1/verdicts HTTP/1.0\\r\\n\\r\\n' >&3; cat <&3";
-        let here = self.places()[0]
+        let here = self.aggregator_nodes()[0]
             .run(Command::new("bash").args(["-c", GET]))
             .unwrap();
-        let elsewhere = self.get(Role::Aggregator, &self.places()[0], "/v1/verdicts");
+        let elsewhere = self.get(
+            Role::Aggregator,
+            &self.aggregator_nodes()[0],
+            "/v1/verdicts",
+        );
         let elsewhere = elsewhere.await.unwrap();
         (here, elsewhere)
     }
@@ -172,9 +176,9 @@ impl World {
     }
 
     /// Whether the metric is 1 on every aggregator.
-    pub async fn all_show(&self, series: &str) -> Result<bool> {
-        for place in self.places() {
-            let metrics = self.scrape(Role::Aggregator, place).await?;
+    pub async fn all_aggregators_report(&self, series: &str) -> Result<bool> {
+        for host in self.aggregator_nodes() {
+            let metrics = self.scrape(Role::Aggregator, host).await?;
             if metric(&metrics, series)? < 1.0 {
                 return Ok(false);
             }
@@ -183,11 +187,11 @@ impl World {
     }
 
     /// Sums a metric over all aggregators. An aggregator that has just started does not export it yet.
-    pub async fn sum(&self, series: &str) -> f64 {
+    pub async fn metric_sum(&self, series: &str) -> f64 {
         let mut sum = 0.0;
-        for place in self.places() {
+        for host in self.aggregator_nodes() {
             let metrics = self
-                .scrape(Role::Aggregator, place)
+                .scrape(Role::Aggregator, host)
                 .await
                 .unwrap_or_default();
             sum += metric(&metrics, series).unwrap_or(0.0);
@@ -201,7 +205,7 @@ impl World {
     }
 
     /// A Node's Ready condition.
-    pub async fn ready(&self, name: &str) -> Result<NodeCondition> {
+    pub async fn ready_condition(&self, name: &str) -> Result<NodeCondition> {
         ready_of(&self.node(name).await?).context("the Node has no Ready condition")
     }
 
@@ -214,7 +218,7 @@ impl World {
     ) -> NodeCondition {
         let what = format!("{name} to be Ready={status} {}", reason.unwrap_or_default());
         eventually(SOON, &what, async || {
-            let ready = self.ready(name).await?;
+            let ready = self.ready_condition(name).await?;
             let fits =
                 ready.status == status && reason.is_none_or(|r| ready.reason.as_deref() == Some(r));
             anyhow::ensure!(fits, "Ready is {} {:?}", ready.status, ready.reason);
@@ -225,23 +229,23 @@ impl World {
     }
 
     /// Waits until swimlet has marked the node `Ready=Unknown`.
-    pub async fn wait_unreachable(&self, name: &str) -> NodeCondition {
+    pub async fn wait_marked(&self, name: &str) -> NodeCondition {
         self.wait_ready(name, "Unknown", Some("NodeUnreachableFromPeers"))
             .await
     }
 
     /// Fails if swimlet writes any Node's or Pod's status within `duration`.
-    pub async fn nothing_is_written(&self, duration: Duration) {
-        let before = self.writes().len();
-        holds(duration, "no write to nodes and pods", async || {
-            Ok(self.writes().len() == before)
+    pub async fn assert_no_writes_for(&self, duration: Duration) {
+        let before = self.node_and_pod_writes().len();
+        consistently(duration, "no write to nodes and pods", async || {
+            Ok(self.node_and_pod_writes().len() == before)
         })
         .await
         .unwrap();
     }
 
     /// Every write of swimlet to Nodes and Pods in the audit log, except heartbeat requests.
-    pub fn writes(&self) -> Vec<AuditEvent> {
+    pub fn node_and_pod_writes(&self) -> Vec<AuditEvent> {
         self.swimlet_requests(|it| {
             ["nodes", "pods"].contains(&it.resource.as_str())
                 && is_write(it)
@@ -270,8 +274,8 @@ impl World {
     }
 
     /// Successful writes of swimlet to one Node's status.
-    pub fn writes_to(&self, name: &str) -> usize {
-        let ours = self.writes().into_iter();
+    pub fn status_writes_to(&self, name: &str) -> usize {
+        let ours = self.node_and_pod_writes().into_iter();
         ours.filter(|e| e.resource == "nodes" && e.name == name && e.code == 200)
             .count()
     }
@@ -307,15 +311,15 @@ impl World {
     }
 
     /// Cuts the node's power.
-    pub fn kill(&self, node: &Node) {
-        node.die().unwrap();
+    pub fn cut_power(&self, node: &Node) {
+        node.cut_power().unwrap();
     }
 
     /// Boots the node again, and waits until it is back in the mesh.
-    pub async fn revive(&self, node: &Node) {
+    pub async fn power_on_and_rejoin(&self, node: &Node) {
         node.power_on().unwrap();
         self.wait_ready(node.name(), "True", None).await;
-        self.settled().await;
+        self.wait_healthy().await;
     }
 
     /// Cuts `nodes` off from all other nodes while `test` runs, and then waits for the mesh to recover.
@@ -326,13 +330,13 @@ impl World {
         for node in nodes {
             // The first echo must arrive within the failure threshold, or this is the same as a crash.
             node.reserve_cpu().unwrap();
-            node.cut_from(&others).unwrap();
+            node.block_peers(&others).unwrap();
         }
         test.await;
         for node in nodes {
-            node.heal().unwrap();
+            node.clear_firewall().unwrap();
         }
-        self.settled().await;
+        self.wait_healthy().await;
         for node in nodes {
             node.release_cpu().unwrap();
         }
@@ -357,7 +361,7 @@ pub fn ready_of(node: &ApiNode) -> Option<NodeCondition> {
 
 /// The parts of a Node that must not change. Omits the fields that its kubelet, the controller manager and the API
 /// server update all the time.
-pub fn untouched(node: &ApiNode) -> serde_json::Value {
+pub fn stable_fields(node: &ApiNode) -> serde_json::Value {
     let mut node = node.clone();
     node.metadata.resource_version = None;
     node.metadata.managed_fields = None;

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret};
 use kube::ResourceExt;
 use kube::api::Api;
 use serde_json::{Value, json};
-use swimlet_e2e::{Ledger, Mode, NAMESPACE, Release, SOON, Setup, World};
+use swimlet_e2e::{MarkCounter, Mode, NAMESPACE, Release, SOON, Setup, World};
 use swimlet_protocol::Role;
 use swimlet_rig::eventually;
 
@@ -21,9 +21,9 @@ async fn a_release_is_upgraded_to_the_working_tree() {
     let current = Release::current();
     let world = World::without_swimlet(Setup::new(6, 3).with_keyed_toleration()).await;
     world.install(&former, Mode::Enforce).await;
-    world.settled().await;
+    world.wait_healthy().await;
     let ca = certificate_authority(&world).await;
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
 
     world.control_plane.load_image(&current.archive).unwrap();
     upgrade_crds(&world).await;
@@ -43,11 +43,11 @@ async fn a_release_is_upgraded_to_the_working_tree() {
     upgraded(&world, Role::Agent, 1).await;
     set_update_strategy(&world, "OnDelete").await;
     upgraded(&world, Role::Aggregator, 3).await;
-    for place in world.places() {
-        world.pod(Role::Aggregator, place).await.unwrap();
+    for host in world.aggregator_nodes() {
+        world.pod(Role::Aggregator, host).await.unwrap();
     }
-    world.settled().await;
-    ledger.check(&world, &[]);
+    world.wait_healthy().await;
+    marks.assert_at_most(&world, &[]);
 
     let old = nodes_running(&world, Role::Agent, &former).await.unwrap();
     let mut workers = (0..3).map(|index| world.victim(index));
@@ -55,26 +55,26 @@ async fn a_release_is_upgraded_to_the_working_tree() {
         .find(|it| old.iter().any(|name| name == it.name()))
         .unwrap();
     let requests = world.heartbeat_requests_to(&victim).await;
-    world.kill(&victim);
-    world.wait_unreachable(victim.name()).await;
+    world.cut_power(&victim);
+    world.wait_marked(victim.name()).await;
     assert!(
         world.heartbeat_requests_to(&victim).await > requests,
         "no heartbeat request to the old agent pod was admitted"
     );
-    world.revive(&victim).await;
+    world.power_on_and_rejoin(&victim).await;
 
-    let signed = world.sum(SIGNED).await;
+    let signed = world.metric_sum(SIGNED).await;
     set_update_strategy(&world, "RollingUpdate").await;
     upgraded(&world, Role::Agent, world.nodes.len()).await;
-    world.settled().await;
-    let enrolled = (world.sum(SIGNED).await - signed) as usize;
+    world.wait_healthy().await;
+    let enrolled = (world.metric_sum(SIGNED).await - signed) as usize;
     assert!(
         enrolled >= old.len(),
         "{enrolled} of {old:?} enrolled again"
     );
     assert_eq!(certificate_authority(&world).await, ca);
     world.assert_no_member_crashed().await;
-    ledger.check(&world, &[(victim.name(), 1)]);
+    marks.assert_at_most(&world, &[(victim.name(), 1)]);
     the_history_outlives_a_rollback_but_not_an_uninstall(&world).await;
 }
 

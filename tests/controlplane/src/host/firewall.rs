@@ -73,7 +73,7 @@ impl Host {
     ///
     /// # Errors
     /// As for [`Host::block_udp`].
-    pub fn cut_from(&self, peers: &[Ipv4Addr]) -> Result<()> {
+    pub fn block_peers(&self, peers: &[Ipv4Addr]) -> Result<()> {
         let rules: Vec<_> = peers
             .iter()
             .flat_map(|peer| {
@@ -91,7 +91,7 @@ impl Host {
     ///
     /// # Errors
     /// As for [`Host::block_udp`].
-    pub fn cut_root_from(&self, server: SocketAddr) -> Result<()> {
+    pub fn block_root_from(&self, server: SocketAddr) -> Result<()> {
         let (address, port) = (server.ip(), server.port());
         let rule = format!("meta skuid 0 ip daddr {address} tcp dport {port} drop");
         self.add_rules(&[(Direction::Out, rule)])
@@ -101,15 +101,15 @@ impl Host {
     ///
     /// # Errors
     /// As for [`Host::block_udp`].
-    pub fn mute(&self, direction: Direction) -> Result<()> {
-        self.lose(direction, 100)
+    pub fn drop_all_packets(&self, direction: Direction) -> Result<()> {
+        self.drop_packets(direction, 100)
     }
 
     /// Drops each packet that goes `direction` with a chance of `percent` in 100.
     ///
     /// # Errors
     /// As for [`Host::block_udp`].
-    pub fn lose(&self, direction: Direction, percent: u8) -> Result<()> {
+    pub fn drop_packets(&self, direction: Direction, percent: u8) -> Result<()> {
         let interface = match direction {
             Direction::In => "iifname",
             Direction::Out => "oifname",
@@ -127,7 +127,7 @@ impl Host {
     ///
     /// # Errors
     /// As for [`Host::block_udp`].
-    pub fn heal(&self) -> Result<()> {
+    pub fn clear_firewall(&self) -> Result<()> {
         // Added first: deleting what is not there would be an error.
         self.nft(&format!("add table {TABLE}\ndelete table {TABLE}\n"))
     }

@@ -113,7 +113,7 @@ impl VirtualMachine {
         if self.qemu()?.is_running() {
             return Ok(());
         }
-        self.0.die()?;
+        self.0.cut_power()?;
         self.0.boot(Self::CPU_WEIGHT)
     }
 

@@ -91,7 +91,7 @@ impl Injection<'_> {
         let world = self.world;
         let control_plane = &world.control_plane;
         match self.fault.kind {
-            Kind::Power => self.node()?.die()?,
+            Kind::Power => self.node()?.cut_power()?,
             Kind::Cable => self.node()?.link_down()?,
             Kind::Suspended => self.node()?.suspend()?,
             Kind::Frozen => self.node()?.freeze(),
@@ -99,7 +99,7 @@ impl Injection<'_> {
                 let node = self.node()?;
                 let all = world.nodes.iter().map(|it| it.address());
                 let peers: Vec<_> = all.filter(|it| *it != node.address()).collect();
-                node.cut_from(&peers)?;
+                node.block_peers(&peers)?;
             }
             Kind::MeshBlocked => {
                 for port in MESH_PORTS {
@@ -108,8 +108,10 @@ impl Injection<'_> {
             }
             Kind::KubeletDead => self.node()?.kubelet().kill()?,
             Kind::KubeletHung => self.node()?.kubelet().freeze()?,
-            Kind::HostLosesApi => self.node()?.cut_from(&[control_plane.host().address()])?,
-            Kind::KubeletLosesApi => self.node()?.cut_root_from(control_plane.address())?,
+            Kind::HostLosesApi => self
+                .node()?
+                .block_peers(&[control_plane.host().address()])?,
+            Kind::KubeletLosesApi => self.node()?.block_root_from(control_plane.address())?,
             Kind::AgentKilled => world.crash_member(Role::Agent, self.node()?).await,
             Kind::AggregatorKilled => world.crash_member(Role::Aggregator, self.node()?).await,
             Kind::EtcdStalled => control_plane.etcd()?.freeze()?,
@@ -135,7 +137,7 @@ impl Injection<'_> {
             Kind::Suspended => self.node()?.resume()?,
             Kind::Frozen => self.node()?.thaw(),
             Kind::PeersBlocked | Kind::MeshBlocked | Kind::HostLosesApi | Kind::KubeletLosesApi => {
-                self.node()?.heal()?;
+                self.node()?.clear_firewall()?;
             }
             Kind::KubeletDead => {
                 self.node()?.restart_kubelet()?;

@@ -167,7 +167,7 @@ impl Trial {
 /// Cuts a host's power, and returns the time just before its link went down.
 pub fn cut_power(host: &Host) -> Timestamp {
     let crashed = Timestamp::now();
-    host.die().unwrap();
+    host.cut_power().unwrap();
     crashed
 }
 

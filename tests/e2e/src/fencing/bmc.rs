@@ -252,7 +252,7 @@ impl Bmcs {
             return;
         }
         if !on {
-            node.die().unwrap();
+            node.cut_power().unwrap();
         }
         self.report(node.name(), on);
         if on {
@@ -261,7 +261,11 @@ impl Bmcs {
     }
 
     /// Runs `test` while the BMCs' commands switch `nodes`. Then it ends all on the BMCs' host.
-    pub async fn serve<T>(&self, nodes: &[Node], test: impl Future<Output = T>) -> T {
+    pub async fn control_power_during<T>(
+        &self,
+        nodes: &[Node],
+        test: impl Future<Output = T>,
+    ) -> T {
         let commands = async {
             loop {
                 for node in nodes {

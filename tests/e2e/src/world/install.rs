@@ -74,7 +74,7 @@ impl World {
     pub async fn start(setup: Setup, mode: Mode) -> Self {
         let world = Self::without_swimlet(setup).await;
         world.install(Release::current(), mode).await;
-        world.settled().await;
+        world.wait_healthy().await;
         world
     }
 
@@ -102,7 +102,7 @@ impl World {
         let mut release = Release::current().clone();
         release.install.extend(flags);
         self.install(&release, Mode::Enforce).await;
-        self.settled().await;
+        self.wait_healthy().await;
     }
 
     /// Runs the README's commands, and returns the time from `helm install` until the agents are ready.
@@ -117,14 +117,14 @@ impl World {
             self.kubectl(&apply).await;
         }
         // With enough control-plane nodes, the chart must put the aggregators there unaided.
-        let last_place = self.node(self.nodes[AGGREGATORS - 1].name()).await.unwrap();
-        let needs_cordon = !last_place.labels().contains_key(CONTROL_PLANE_LABEL);
+        let last_host = self.node(self.nodes[AGGREGATORS - 1].name()).await.unwrap();
+        let needs_cordon = !last_host.labels().contains_key(CONTROL_PLANE_LABEL);
         self.cordon_workers(needs_cordon).await;
         let began = Instant::now();
         self.helm(release, &arguments).await;
         eventually(SOON, "the aggregators to be scheduled", async || {
-            for place in self.places() {
-                self.pod(Role::Aggregator, place).await?;
+            for host in self.aggregator_nodes() {
+                self.pod(Role::Aggregator, host).await?;
             }
             Ok(Some(()))
         })

@@ -18,7 +18,7 @@ const PORT: u16 = 80;
 impl World {
     /// Puts the pod `web-NODE` on each of `nodes`, behind the Service `web`, and waits until all
     /// serve. Returns the Service's address. Once per cluster.
-    pub async fn serve(&self, nodes: &[Node]) -> SocketAddr {
+    pub async fn deploy_web_servers(&self, nodes: &[Node]) -> SocketAddr {
         let params = PostParams::default();
         let service = json!({
             "metadata": { "name": SERVICE },
@@ -54,14 +54,19 @@ impl World {
     pub async fn wait_endpoint(&self, node: &Node, ready: bool) {
         let what = format!("the endpoint on {} to be ready: {ready}", node.name());
         eventually(SOON, &what, async || {
-            Ok((self.serving().await?.contains(node.name()) == ready).then_some(()))
+            Ok((self
+                .nodes_with_ready_endpoints()
+                .await?
+                .contains(node.name())
+                == ready)
+                .then_some(()))
         })
         .await
         .unwrap();
     }
 
     /// The nodes of the Service's ready endpoints.
-    pub async fn serving(&self) -> Result<BTreeSet<String>> {
+    pub async fn nodes_with_ready_endpoints(&self) -> Result<BTreeSet<String>> {
         let slices = Api::<EndpointSlice>::namespaced(self.client.clone(), "default");
         let params = ListParams::default().labels(&format!("kubernetes.io/service-name={SERVICE}"));
         let endpoints = slices
@@ -78,7 +83,7 @@ impl World {
     }
 
     /// Whether the web server on that node is Ready.
-    pub async fn pod_is_ready(&self, node: &Node) -> Result<bool> {
+    pub async fn is_web_pod_ready(&self, node: &Node) -> Result<bool> {
         Ok(is_ready(&self.web_pods().get(&web_pod(node)).await?))
     }
 

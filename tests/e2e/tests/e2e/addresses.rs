@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::json;
-use swimlet_e2e::{Ledger, SOON, World};
+use swimlet_e2e::{MarkCounter, SOON, World};
 use swimlet_protocol::Role;
 use swimlet_rig::{Node, eventually};
 
@@ -25,29 +25,29 @@ async fn hold(world: &World, node: &Node, suffix: &str) {
 
 /// The node dies first, because its kubelet would restore the InternalIP.
 pub(crate) async fn external_ip_only(world: World) -> World {
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
     let dead = world.victim(0);
     hold(&world, &dead, "=true").await;
-    world.kill(&dead);
+    world.cut_power(&dead);
     let addresses = json!([{ "type": "ExternalIP", "address": dead.address() }]);
     let patch = json!({ "status": { "addresses": addresses } }).to_string();
     let status = ["--subresource=status", "--type=merge", "-p", &patch];
     let command = [&["patch", "node", dead.name()], status.as_slice()].concat();
     world.kubectl(&command).await;
     hold(&world, &dead, "-").await;
-    world.wait_unreachable(dead.name()).await;
-    world.revive(&dead).await;
-    ledger.check(&world, &[(dead.name(), 1)]);
+    world.wait_marked(dead.name()).await;
+    world.power_on_and_rejoin(&dead).await;
+    marks.assert_at_most(&world, &[(dead.name(), 1)]);
     world
 }
 
 /// Scenario 34: a live host takes over a dead node's address, and its own Node does not list it.
 pub(crate) async fn floating_address(world: World) -> World {
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
     let (dead, heir) = (world.victim(1), world.victim(0));
     let leader = world.leader().await;
     hold(&world, &dead, "=true").await;
-    world.kill(&dead);
+    world.cut_power(&dead);
     ip(&heir, &format!("address add {}/32 dev lo", dead.address()));
     for node in world.nodes.iter().filter(|it| it.name() != dead.name()) {
         ip(node, &format!("neighbour flush to {}", dead.address()));
@@ -60,20 +60,20 @@ pub(crate) async fn floating_address(world: World) -> World {
     .await
     .unwrap();
     hold(&world, &dead, "-").await;
-    world.wait_unreachable(dead.name()).await;
+    world.wait_marked(dead.name()).await;
     ip(&heir, &format!("address del {}/32 dev lo", dead.address()));
-    world.revive(&dead).await;
-    ledger.check(&world, &[(dead.name(), 1)]);
+    world.power_on_and_rejoin(&dead).await;
+    marks.assert_at_most(&world, &[(dead.name(), 1)]);
     world
 }
 
 /// Scenario 31: the node's firewall rejects everything, so no heartbeat protects it either.
 pub(crate) async fn rejecting_firewall(world: World) -> World {
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
     let node = world.victim(0);
     node.reject_all().unwrap();
-    ledger.holds(&world, REJECTING, &[]).await;
-    node.heal().unwrap();
-    world.settled().await;
+    marks.assert_at_most_for(&world, REJECTING, &[]).await;
+    node.clear_firewall().unwrap();
+    world.wait_healthy().await;
     world
 }

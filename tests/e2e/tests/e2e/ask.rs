@@ -9,7 +9,7 @@ use k8s_openapi::api::rbac::v1::{ClusterRoleBinding, RoleBinding};
 use kube::ResourceExt;
 use kube::api::{Api, PostParams};
 use serde_json::{Value, json};
-use swimlet_e2e::{NAMESPACE, SOON, World, programs};
+use swimlet_e2e::{NAMESPACE, SOON, World, kubectl_folder};
 use swimlet_protocol::Role;
 use swimlet_rig::{User, eventually, http_get, json_of};
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -20,7 +20,7 @@ use tokio::time::Instant;
 /// and why the node was marked, and serves the status page. This works for the admin and for users with the shipped
 /// Role. Other users get an error that names the missing permission.
 pub(crate) async fn a_person_asks(world: World) -> World {
-    let programs = programs(&world);
+    let programs = kubectl_folder(&world);
     let admin = world.control_plane.kubeconfig(&User::Admin).await.unwrap();
     let leader = world.leader().await;
     let page = success(&ask(&programs, &admin, &["status"]).await);
@@ -31,8 +31,8 @@ pub(crate) async fn a_person_asks(world: World) -> World {
     let node = world.victim(0);
     let name = node.name().to_owned();
     let killed = Instant::now();
-    world.kill(&node);
-    world.wait_unreachable(&name).await;
+    world.cut_power(&node);
+    world.wait_marked(&name).await;
     wait_written(&programs, &admin, &name, killed).await;
     let page = success(&ask(&programs, &admin, &["explain", &name]).await);
     for part in [
@@ -81,7 +81,7 @@ pub(crate) async fn a_person_asks(world: World) -> World {
         assert_ne!(check["health"], "unknown", "{found:#}");
     }
 
-    world.revive(&node).await;
+    world.power_on_and_rejoin(&node).await;
     world
 }
 
@@ -170,7 +170,7 @@ pub(crate) async fn ask(programs: &Path, kubeconfig: &Path, args: &[&str]) -> Ou
 /// What `kubectl swimlet` prints for the admin, on one line, whatever its exit status.
 pub(crate) async fn as_admin(world: &World, args: &[&str]) -> String {
     let admin = world.control_plane.kubeconfig(&User::Admin).await.unwrap();
-    words(&ask(&programs(world), &admin, args).await)
+    words(&ask(&kubectl_folder(world), &admin, args).await)
 }
 
 /// `kubectl swimlet` with these arguments.

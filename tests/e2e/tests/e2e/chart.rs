@@ -2,7 +2,7 @@
 
 use anyhow::ensure;
 use serde_json::{Value, json};
-use swimlet_e2e::{Ledger, Mode, SOON, Setup, World};
+use swimlet_e2e::{MarkCounter, Mode, SOON, Setup, World};
 use swimlet_protocol::Role;
 use swimlet_rig::{DeadConnections, eventually};
 
@@ -15,44 +15,44 @@ pub(crate) async fn cluster() -> World {
 
 /// Each new pod is scheduled while the old one still holds its node, and the workers are free.
 pub(crate) async fn aggregators_stay(world: World) -> World {
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
     upgrade(
         &world,
         json!({ "aggregator": { "podLabels": { "revision": "2" } } }),
         &[],
     )
     .await;
-    for place in world.places() {
-        let pod = world.pod(Role::Aggregator, place).await.unwrap();
+    for host in world.aggregator_nodes() {
+        let pod = world.pod(Role::Aggregator, host).await.unwrap();
         assert_eq!(pod.metadata.labels.unwrap()["revision"], "2");
     }
-    world.settled().await;
-    ledger.check(&world, &[]);
+    world.wait_healthy().await;
+    marks.assert_at_most(&world, &[]);
     world
 }
 
 /// All four ports change under a running mesh, and no node is marked for it. Afterwards the command
 /// line finds the aggregators, heartbeat requests are admitted, and a failure is marked.
 pub(crate) async fn other_ports_and_tolerations(world: World) -> World {
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
     let values = json!({
         "agent": { "ports": { "mesh": 7000, "admin": 7002 }, "tolerations": [{ "key": "gpu", "operator": "Exists" }] },
         "aggregator": { "ports": { "mesh": 7001, "admin": 7003 } },
     });
     upgrade(&world, values, &[]).await;
     mesh_is_whole(&world).await;
-    ledger.check(&world, &[]);
+    marks.assert_at_most(&world, &[]);
 
     let node = world.victim(0);
     let before = world.heartbeat_requests_to(&node).await;
-    world.kill(&node);
-    world.wait_unreachable(node.name()).await;
+    world.cut_power(&node);
+    world.wait_marked(node.name()).await;
     eventually(SOON, "a heartbeat request to be admitted", async || {
         Ok((world.heartbeat_requests_to(&node).await > before).then_some(()))
     })
     .await
     .unwrap();
-    ledger.check(&world, &[(node.name(), 1)]);
+    marks.assert_at_most(&world, &[(node.name(), 1)]);
     world
 }
 

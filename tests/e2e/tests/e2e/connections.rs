@@ -10,7 +10,7 @@ use anyhow::ensure;
 use swimlet_e2e::connections::{
     Protocol, Workload, cleaner_flags, cleaner_metric, wait_for_cleaners,
 };
-use swimlet_e2e::{Mode, SOON, Setup, World, programs};
+use swimlet_e2e::{Mode, SOON, Setup, World, kubectl_folder};
 use swimlet_rig::{DeadConnections, Node, ProxyMode, User, eventually};
 
 use crate::ask;
@@ -89,8 +89,8 @@ async fn wait_metric(nodes: &[Node], series: &str, is_reached: impl Fn(f64) -> b
 
 /// Boots the node, and waits until its order has ended.
 async fn revive(world: &World, node: &Node) {
-    world.revive(node).await;
-    wait_metric(world.places(), ADDRESSES, |it| it == 0.0).await;
+    world.power_on_and_rejoin(node).await;
+    wait_metric(world.aggregator_nodes(), ADDRESSES, |it| it == 0.0).await;
 }
 
 /// Waits until the rows "`verb` N connections" of `explain` add up to `at_least`. Each leader has
@@ -117,5 +117,5 @@ async fn wait_explained(world: &World, node: &Node, verb: &str, at_least: usize)
 
 pub(crate) async fn plugin(world: &World, arguments: &[&str]) -> String {
     let admin = world.control_plane.kubeconfig(&User::Admin).await.unwrap();
-    ask::words(&ask::ask(&programs(world), &admin, arguments).await)
+    ask::words(&ask::ask(&kubectl_folder(world), &admin, arguments).await)
 }

@@ -6,8 +6,8 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::{Api, ListParams};
 use swimlet_e2e::connections::{cleaner_flags, wait_for_cleaners};
 use swimlet_e2e::control_plane_loss::{History, Leads, Loss, Pings, Series, three_servers};
-use swimlet_e2e::{Ledger, Mode, SOON, World};
-use swimlet_rig::{eventually, holds};
+use swimlet_e2e::{MarkCounter, Mode, SOON, World};
+use swimlet_rig::{consistently, eventually};
 use tokio::time::{Instant, sleep_until};
 
 const ROLES: [Leads; 4] = [
@@ -118,7 +118,7 @@ pub(crate) async fn kubernetes_alone(world: World) -> World {
 pub(crate) async fn brief_unplug(world: World) -> World {
     const OUTAGE: Duration = Duration::from_secs(20);
     let mut series = Series::new(world).await;
-    let (victim, survivors) = series.arrange(Leads::ControllerManager).await;
+    let (victim, survivors) = series.prepare_victim(Leads::ControllerManager).await;
     let (world, pod) = (&series.world, format!("web-{}", victim.name()));
     for command in [
         ["label", "pod", &pod, "alone=true"].as_slice(),
@@ -158,10 +158,10 @@ pub(crate) async fn brief_unplug(world: World) -> World {
         victim.link_up().unwrap();
     };
     // The Lease was renewed at most 2 s before the outage.
-    let kept = holds(Duration::from_secs(55), "the only endpoint", has_endpoint);
+    let kept = consistently(Duration::from_secs(55), "the only endpoint", has_endpoint);
     tokio::join!(outage, kept).1.unwrap();
     let are_back = async || {
-        let is_whole = world.serving().await?.len() == world.nodes.len();
+        let is_whole = world.nodes_with_ready_endpoints().await?.len() == world.nodes.len();
         Ok((is_whole && has_endpoint().await?).then_some(()))
     };
     eventually(2 * SOON, "all endpoints to be ready", are_back)
@@ -180,12 +180,12 @@ async fn run(series: &mut Series, trials: usize, prepare: impl AsyncFn(&World)) 
     let mut losses = Vec::new();
     for leads in ROLES.into_iter().cycle().take(trials) {
         prepare(&series.world).await;
-        let ledger = Ledger::open(&series.world);
+        let mark_counter = MarkCounter::start(&series.world);
         let loss = series.cut_power(leads).await;
         eprintln!("{loss}");
         losses.push(loss);
         series.revive().await;
-        ledger.check(&series.world, &[(series.victim().name(), 1)]);
+        mark_counter.assert_at_most(&series.world, &[(series.victim().name(), 1)]);
     }
     losses
 }

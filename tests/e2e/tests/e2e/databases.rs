@@ -9,9 +9,9 @@ use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
 use kube::Api;
 use swimlet_e2e::connections::{App, Protocol, Trial, Workload, cleaner_flags, wait_for_cleaners};
-use swimlet_e2e::{Ledger, Mode, SOON, Setup, World, is_ready};
+use swimlet_e2e::{MarkCounter, Mode, SOON, Setup, World, is_ready};
 use swimlet_protocol::Role;
-use swimlet_rig::{Node, eventually, holds};
+use swimlet_rig::{Node, consistently, eventually};
 use tokio::time::Instant;
 
 use crate::connections::plugin;
@@ -30,7 +30,7 @@ pub(crate) async fn cluster() -> World {
     setup.options.dual_stack = true;
     let world = World::without_swimlet(setup).await;
     world.install_with(cleaner_flags(Mode::Enforce)).await;
-    world.serve(world.workers()).await;
+    world.deploy_web_servers(world.workers()).await;
     App::load_image(&world);
     world
 }
@@ -38,13 +38,15 @@ pub(crate) async fn cluster() -> World {
 /// The cable is out for 20 s, and on another node for 30 s.
 pub(crate) async fn unplugged(world: World) -> World {
     for (index, seconds) in [20, 30].into_iter().enumerate() {
-        let (node, ledger) = (world.victim(index), Ledger::open(&world));
+        let (node, marks) = (world.victim(index), MarkCounter::start(&world));
         let trial = connect(&world, &node).await;
         let database = start_database(&world, &node).await;
         let stays_ready = async |until: Instant| {
             let left = until.saturating_duration_since(Instant::now());
             let is_ready = async || is_pod_ready(&world, &database).await;
-            holds(left, "a Ready database", is_ready).await.unwrap();
+            consistently(left, "a Ready database", is_ready)
+                .await
+                .unwrap();
         };
         // Otherwise Kubernetes may mark the Node before the kubelet has reconnected.
         wait_for_renewal(&world, &node).await;
@@ -59,8 +61,8 @@ pub(crate) async fn unplugged(world: World) -> World {
         world.wait_endpoint(&node, true).await;
         trial.affected.assert_working().await;
         trial.assert_nothing_closed().await;
-        world.settled().await;
-        ledger.check(&world, &[]);
+        world.wait_healthy().await;
+        marks.assert_at_most(&world, &[]);
         assert!(left <= LEFT_BY, "{left:?}");
     }
     world
@@ -72,13 +74,13 @@ pub(crate) async fn power_losses(world: World) -> World {
     let (plain, others) = (world.victim(2), [world.victim(0), world.victim(1)]);
     let databases = join_all(others.iter().map(|node| start_database(&world, node))).await;
     let crashed = Instant::now();
-    world.kill(&plain);
-    world.wait_unreachable(plain.name()).await;
+    world.cut_power(&plain);
+    world.wait_marked(plain.name()).await;
     world.wait_endpoint(&plain, false).await;
     let left = crashed.elapsed();
     eprintln!("without a database: Node and pod marked after {left:.1?}");
     assert!(left <= LEFT_BY, "{left:?}");
-    world.revive(&plain).await;
+    world.power_on_and_rejoin(&plain).await;
 
     for ((node, database), changes_leader) in others.iter().zip(databases).zip([false, true]) {
         let leader = world.leader().await;
@@ -90,11 +92,11 @@ pub(crate) async fn power_losses(world: World) -> World {
         let marked = crashed.elapsed();
         eprintln!("new leader: {changes_leader}; the database was marked after {marked:.1?}");
         assert!((MARKED_FROM..=MARKED_BY).contains(&marked), "{marked:?}");
-        world.wait_unreachable(node.name()).await;
+        world.wait_marked(node.name()).await;
         if changes_leader {
             world.start_member(Role::Aggregator, &leader).await;
         }
-        world.revive(node).await;
+        world.power_on_and_rejoin(node).await;
     }
     world
 }
@@ -104,15 +106,15 @@ pub(crate) async fn swimlet_stops(world: World) -> World {
     let node = world.victim(2);
     let database = start_database(&world, &node).await;
     let crashed = crash(&world, &node).await;
-    let places = world.places().iter();
-    join_all(places.map(|place| world.crash_member(Role::Aggregator, place))).await;
+    let hosts = world.aggregator_nodes().iter();
+    join_all(hosts.map(|host| world.crash_member(Role::Aggregator, host))).await;
     assert!(is_pod_ready(&world, &database).await.unwrap());
     wait_until_marked(&world, &database).await;
     eprintln!(
         "Kubernetes marked the database after {:.1?}",
         crashed.elapsed()
     );
-    let reason = world.ready(node.name()).await.unwrap().reason;
+    let reason = world.ready_condition(node.name()).await.unwrap().reason;
     assert_eq!(reason.as_deref(), Some("NodeStatusUnknown"));
     world
 }
@@ -147,7 +149,7 @@ async fn crash(world: &World, node: &Node) -> Instant {
     // Kubernetes counts its 50 s from the last renewal, so it does not mark the Node first.
     wait_for_renewal(world, node).await;
     let crashed = Instant::now();
-    world.kill(node);
+    world.cut_power(node);
     world.wait_endpoint(node, false).await;
     crashed
 }

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::json;
-use swimlet_e2e::{Ledger, PowerLoss, SOON, World, median, ready_of, untouched};
+use swimlet_e2e::{MarkCounter, PowerLoss, SOON, World, median, ready_of, stable_fields};
 use swimlet_protocol::Role;
-use swimlet_rig::{eventually, holds};
+use swimlet_rig::{consistently, eventually};
 
 /// Longer than any aggregator that saw the death would take to write it too.
 const SETTLED: Duration = Duration::from_secs(3);
@@ -15,14 +15,14 @@ const SETTLED: Duration = Duration::from_secs(3);
 pub(crate) async fn death(world: World) -> World {
     let node = world.victim(0);
     let name = node.name().to_owned();
-    world.serve(std::slice::from_ref(&node)).await;
-    world.kill(&node);
+    world.deploy_web_servers(std::slice::from_ref(&node)).await;
+    world.cut_power(&node);
     // Read after the kubelet's last report, and seconds before swimlet's write.
     let before = world.node(&name).await.unwrap();
     let heartbeat = ready_of(&before).unwrap().last_heartbeat_time;
     assert_eq!(ready_of(&before).unwrap().status, "True");
 
-    let ready = world.wait_unreachable(&name).await;
+    let ready = world.wait_marked(&name).await;
     let message = ready.message.clone().unwrap_or_default();
     assert!(
         message.contains("Probes failed from") && message.contains("node-"),
@@ -40,13 +40,13 @@ pub(crate) async fn death(world: World) -> World {
         "lastTransitionTime did not move"
     );
     assert_eq!(
-        untouched(&after),
-        untouched(&before),
+        stable_fields(&after),
+        stable_fields(&before),
         "another field was touched"
     );
 
     world.wait_endpoint(&node, false).await;
-    assert!(!world.pod_is_ready(&node).await.unwrap());
+    assert!(!world.is_web_pod_ready(&node).await.unwrap());
     eventually(SOON, "both unreachable taints", async || {
         let effects = world.unreachable_taints(&name).await?;
         let effects: BTreeSet<_> = effects.iter().map(String::as_str).collect();
@@ -62,7 +62,7 @@ pub(crate) async fn death(world: World) -> World {
         .wait_event("Pod", &format!("web-{name}"), "NodeNotReady")
         .await;
     only_written(&world, &[&name]);
-    world.revive(&node).await;
+    world.power_on_and_rejoin(&node).await;
     world.wait_endpoint(&node, true).await;
     let reboot = json!({ "outcome": "failure", "enforced": true, "open": false });
     world.wait_incident(&name, reboot).await;
@@ -73,20 +73,20 @@ pub(crate) async fn death(world: World) -> World {
 pub(crate) async fn recovery_and_second_death(world: World) -> World {
     let node = world.victim(1);
     let name = node.name().to_owned();
-    let written = world.writes_to(&name);
+    let written = world.status_writes_to(&name);
     for death in 1..=2 {
-        world.kill(&node);
-        world.wait_unreachable(&name).await;
+        world.cut_power(&node);
+        world.wait_marked(&name).await;
         assert_eq!(
-            world.writes_to(&name),
+            world.status_writes_to(&name),
             written + death,
             "expected one mark per crash"
         );
-        world.revive(&node).await;
+        world.power_on_and_rejoin(&node).await;
     }
     // Nobody but the kubelet has ever said Ready=True.
     for write in world
-        .writes()
+        .node_and_pod_writes()
         .into_iter()
         .filter(|write| write.resource == "nodes")
     {
@@ -104,49 +104,49 @@ pub(crate) async fn recovery_and_second_death(world: World) -> World {
 /// The leader dies by SIGKILL. Another takes over and writes the next death, once.
 pub(crate) async fn leader_killed(world: World) -> World {
     let old = world.leader().await;
-    let before = world.writes().len();
+    let before = world.node_and_pod_writes().len();
     world.crash_member(Role::Aggregator, &old).await;
     let new = world.leader().await;
     assert_ne!(new.name(), old.name());
     assert_eq!(
-        world.writes().len(),
+        world.node_and_pod_writes().len(),
         before,
         "the leader change caused an API write"
     );
 
     let node = world.victim(2);
     let name = node.name().to_owned();
-    let written = world.writes_to(&name);
-    world.kill(&node);
-    world.wait_unreachable(&name).await;
+    let written = world.status_writes_to(&name);
+    world.cut_power(&node);
+    world.wait_marked(&name).await;
     // The third aggregator keeps the same picture and writes nothing.
-    holds(SETTLED, "one write about the death", async || {
-        Ok(world.writes_to(&name) == written + 1)
+    consistently(SETTLED, "one write about the death", async || {
+        Ok(world.status_writes_to(&name) == written + 1)
     })
     .await
     .unwrap();
     world.start_member(Role::Aggregator, &old).await;
-    world.revive(&node).await;
+    world.power_on_and_rejoin(&node).await;
     world
 }
 
 /// The leader's node loses power. A follower takes over before the Lease expires and marks the node.
 pub(crate) async fn leaders_node_fails(world: World) -> World {
     // The first node runs the only API server, so it must not be the one that fails.
-    let first = &world.places()[0];
+    let first = &world.aggregator_nodes()[0];
     if world.leader().await.name() == first.name() {
         world.crash_member(Role::Aggregator, first).await;
         assert_ne!(world.leader().await.name(), first.name());
         world.start_member(Role::Aggregator, first).await;
-        world.settled().await;
+        world.wait_healthy().await;
     }
     let node = world.leader().await;
-    world.kill(&node);
-    world.wait_unreachable(node.name()).await;
+    world.cut_power(&node);
+    world.wait_marked(node.name()).await;
     let new = world.leader().await;
     let log = world.log(Role::Aggregator, &new).await;
     assert!(log.contains("taking over early"), "{log}");
-    world.revive(&node).await;
+    world.power_on_and_rejoin(&node).await;
     world
 }
 
@@ -154,22 +154,22 @@ pub(crate) async fn leaders_node_fails(world: World) -> World {
 /// the agents and take their time with a node that they never met, so that the in-tree controller may be
 /// first: it is Unknown all the same, and nobody else is.
 pub(crate) async fn aggregators_restarted(world: World) -> World {
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
     let node = world.victim(2);
     let incidents = world.wait_incidents_stored().await;
-    let stop = |index: usize| world.stop_member(Role::Aggregator, &world.places()[index]);
+    let stop = |index: usize| world.stop_member(Role::Aggregator, &world.aggregator_nodes()[index]);
     assert_eq!(
         tokio::join!(stop(0), stop(1), stop(2)),
         (0, 0, 0),
         "exit codes"
     );
-    world.kill(&node);
-    for place in world.places() {
-        world.start_member(Role::Aggregator, place).await;
+    world.cut_power(&node);
+    for host in world.aggregator_nodes() {
+        world.start_member(Role::Aggregator, host).await;
     }
     world.wait_ready(node.name(), "Unknown", None).await;
-    world.revive(&node).await;
-    ledger.check(&world, &[(node.name(), 1)]);
+    world.power_on_and_rejoin(&node).await;
+    marks.assert_at_most(&world, &[(node.name(), 1)]);
     let after = world.incidents().await;
     assert!(after.starts_with(&incidents), "{incidents:#?} {after:#?}");
     world
@@ -182,13 +182,13 @@ pub(crate) async fn seen_by_a_client(world: World) -> World {
     const BAR: Duration = Duration::from_millis(6_500);
     /// kube-proxy has had time to remove the endpoint.
     const PROPAGATED: Duration = Duration::from_secs(3);
-    let service = world.serve(&world.nodes).await;
+    let service = world.deploy_web_servers(&world.nodes).await;
     let mut losses = Vec::new();
     for trial in 0..TRIALS {
         let node = world.victim(trial);
         losses.push(PowerLoss::measure(&world, &node, service).await);
-        world.wait_unreachable(node.name()).await;
-        world.revive(&node).await;
+        world.wait_marked(node.name()).await;
+        world.power_on_and_rejoin(&node).await;
         world.wait_endpoint(&node, true).await;
     }
     let times: Vec<_> = losses.iter().map(|it| it.endpoint_gone).collect();
@@ -212,7 +212,7 @@ pub(crate) async fn seen_by_a_client(world: World) -> World {
 /// No Node but these was written.
 fn only_written(world: &World, names: &[&str]) {
     for write in world
-        .writes()
+        .node_and_pod_writes()
         .into_iter()
         .filter(|write| write.resource == "nodes")
     {

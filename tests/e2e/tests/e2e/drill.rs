@@ -43,7 +43,7 @@ pub(crate) async fn worker(world: World) -> World {
         "swimlet marked the Node"
     );
     assert_eq!(slow_stages(&report), [""; 0]);
-    world.revive(&victim).await;
+    world.power_on_and_rejoin(&victim).await;
     world
 }
 
@@ -62,7 +62,7 @@ pub(crate) async fn control_plane_node(mut world: World) -> World {
 pub(crate) async fn observe_mode(world: World) -> World {
     let leader = world.leader().await;
     let victim = world
-        .places()
+        .aggregator_nodes()
         .iter()
         .rfind(|node| node.name() != leader.name());
     let report = compare(&world, victim.unwrap(), &world.nodes[0]).await;
@@ -75,8 +75,8 @@ pub(crate) async fn observe_mode(world: World) -> World {
         "swimlet would have marked the Node"
     );
     assert_eq!(slow_stages(&report), ["pod-mark", "open-connection"]);
-    world.revive(victim.unwrap()).await;
-    world.settled().await;
+    world.power_on_and_rejoin(victim.unwrap()).await;
+    world.wait_healthy().await;
     world
 }
 
@@ -142,7 +142,7 @@ async fn compare(world: &World, victim: &Node, server: &Node) -> Value {
 
     victim.link_down().unwrap();
     let cut = Instant::now();
-    world.kill(victim);
+    world.cut_power(victim);
     let reading = async {
         // The drill deletes its Service next, which fails requests again.
         read_until(&mut lines, "The drill").await;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swimlet_e2e::{Ledger, World};
+use swimlet_e2e::{MarkCounter, World};
 
 /// Six kubelet periods: a loop of Unknown and True would go round several times.
 const CUT_OFF: Duration = Duration::from_secs(60);
@@ -12,12 +12,12 @@ const CUT_OFF: Duration = Duration::from_secs(60);
 pub(crate) async fn cut_off_from_peers(world: World) -> World {
     let node = world.victim(0);
     let name = node.name().to_owned();
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
     let stays_ready = async {
-        ledger.holds(&world, CUT_OFF, &[]).await;
-        assert_eq!(world.ready(&name).await.unwrap().status, "True");
+        marks.assert_at_most_for(&world, CUT_OFF, &[]).await;
+        assert_eq!(world.ready_condition(&name).await.unwrap().status, "True");
     };
     world.while_isolated(&[node], stays_ready).await;
-    ledger.check(&world, &[]);
+    marks.assert_at_most(&world, &[]);
     world
 }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use swimlet_e2e::fencing::{self, Kind, PASSWORD, TAINT, Workload, agent_method, is_tainted};
 use swimlet_e2e::{Mode, NAMESPACE, Release, SOON, Setup, World};
 use swimlet_policy::{NodeFence, NodeFenceStatus, Phase};
-use swimlet_rig::{CSI_DRIVER, Node, User, eventually, holds};
+use swimlet_rig::{CSI_DRIVER, Node, User, consistently, eventually};
 use tokio::time::Instant;
 
 const WORKERS: [&str; 2] = ["node-4", "node-5"];
@@ -70,7 +70,7 @@ async fn nothing_is_released(world: &World, node: &Node, pod: &str) {
         let same = pods(world).get("db-0").await?.metadata.uid.as_deref() == Some(pod);
         Ok(same && !is_tainted(&world.node(node.name()).await?))
     };
-    holds(Duration::from_secs(3), "the node to keep its pod", keeps)
+    consistently(Duration::from_secs(3), "the node to keep its pod", keeps)
         .await
         .unwrap();
 }
@@ -93,8 +93,8 @@ async fn fencer_reads(world: &World, node: &Node) {
 
 /// Waits for the node to return, and checks that no two pods have written at the same time.
 async fn returns(world: &World, node: &Node) {
-    world.wait_returned(node).await;
-    world.settled().await;
+    world.wait_fence_completed(node).await;
+    world.wait_healthy().await;
     let db = Workload::named(world, "db");
     db.handover().unwrap();
     assert_eq!(db.turns().pop().unwrap().pod, database(world, None).await.0);
@@ -110,7 +110,7 @@ async fn kill_fencers(world: &World) {
 
 pub(crate) async fn crash(world: World) -> World {
     let bmcs = world.start_bmcs("bmc-crash").await;
-    bmcs.serve(world.workers(), async {
+    bmcs.control_power_during(world.workers(), async {
         let check = world
             .set_policy(&policy(bmcs.redfish_method(0), "Enforce", "AfterPowerOff"))
             .await;
@@ -149,7 +149,7 @@ pub(crate) async fn crash(world: World) -> World {
 /// The node runs behind a pulled cable, and its BMC fails in one way after the other.
 pub(crate) async fn cut_off(world: World) -> World {
     let bmcs = world.start_bmcs("bmc-cut-off").await;
-    bmcs.serve(world.workers(), async {
+    bmcs.control_power_during(world.workers(), async {
         let check = world
             .set_policy(&policy(bmcs.redfish_method(1), "Enforce", "AfterPowerOff"))
             .await;
@@ -197,7 +197,7 @@ pub(crate) async fn cut_off(world: World) -> World {
 /// Each workload gets exactly one new pod, and the machine stays off until its volume is detached.
 pub(crate) async fn workloads(world: World) -> World {
     let bmcs = world.start_bmcs("bmc-workloads").await;
-    bmcs.serve(world.workers(), async {
+    bmcs.control_power_during(world.workers(), async {
         let policy = policy(bmcs.redfish_method(0), "Enforce", "AfterPowerOff");
         world.apply(&policy).await.unwrap();
         let (_, node) = database(&world, None).await;
@@ -222,7 +222,7 @@ pub(crate) async fn workloads(world: World) -> World {
         node.link_down().unwrap();
         wait_fence(&world, &node, Phase::Released, "AwaitingDetach").await;
         let stays_off = async || Ok(!bmcs.is_on(node.name()));
-        holds(Duration::from_secs(6), "the machine to stay off", stays_off)
+        consistently(Duration::from_secs(6), "the machine to stay off", stays_off)
             .await
             .unwrap();
         attacher.thaw().unwrap();
@@ -270,7 +270,7 @@ async fn a_second_attachment_is_refused(world: &World, volume: &str, node: &str)
 pub(crate) async fn agents_from_the_image(world: World) -> World {
     let bmcs = world.start_bmcs("bmc-image").await;
     bmcs.start_devices().await;
-    bmcs.serve(world.workers(), async {
+    bmcs.control_power_during(world.workers(), async {
         let outlets = WORKERS.map(|node| (node, bmcs.outlets(node, 0, &[1, 2])));
         let machines = WORKERS.map(|node| (node, bmcs.virtual_machine(node)));
         for method in [
@@ -296,13 +296,13 @@ pub(crate) async fn agents_from_the_image(world: World) -> World {
 /// The kubelet hangs, so the node is Unknown for another reason long before it is unreachable.
 pub(crate) async fn frozen_then_off(world: World, marked_as: &str) -> World {
     let bmcs = world.start_bmcs("bmc-frozen").await;
-    bmcs.serve(world.workers(), async {
+    bmcs.control_power_during(world.workers(), async {
         let policy = policy(bmcs.redfish_method(0), "Enforce", "Never");
         world.set_policy(&policy).await;
         let (pod, node) = database(&world, None).await;
         node.kubelet().freeze().unwrap();
         let ready = eventually(2 * SOON, "the node to be Unknown", async || {
-            Ok(Some(world.ready(node.name()).await?).filter(|it| it.status == "Unknown"))
+            Ok(Some(world.ready_condition(node.name()).await?).filter(|it| it.status == "Unknown"))
         });
         let reason = ready.await.unwrap().reason.unwrap();
         assert_eq!(reason, marked_as);
@@ -323,7 +323,7 @@ pub(crate) async fn frozen_then_off(world: World, marked_as: &str) -> World {
 pub(crate) async fn false_proof(world: World) -> World {
     const SHUTDOWN: &str = "node.cloudprovider.kubernetes.io/shutdown:NoSchedule";
     let bmcs = world.start_bmcs("bmc-false").await;
-    bmcs.serve(world.workers(), async {
+    bmcs.control_power_during(world.workers(), async {
         let (pod, node) = database(&world, None).await;
         let taint = async |suffix| {
             let command = format!("taint node {} {SHUTDOWN}{suffix}", node.name());
@@ -351,7 +351,7 @@ pub(crate) async fn false_proof(world: World) -> World {
         // A taint is proof only if the fencer has seen the Node without it.
         fencer_reads(&world, &node).await;
         nothing_is_released(&world, &node, &pod).await;
-        node.die().unwrap();
+        node.cut_power().unwrap();
         taint("").await;
         let status = wait_fence(&world, &node, Phase::Released, "").await;
         assert_eq!(status.method.as_deref(), Some("cloud"));
@@ -367,7 +367,7 @@ pub(crate) async fn false_proof(world: World) -> World {
 /// A machine loses all power, and its BMC with it.
 pub(crate) async fn operator(world: World) -> World {
     let bmcs = world.start_bmcs("bmc-operator").await;
-    bmcs.serve(world.workers(), async {
+    bmcs.control_power_during(world.workers(), async {
         world
             .set_policy(&policy(bmcs.redfish_method(0), "Enforce", "Never"))
             .await;
@@ -402,7 +402,7 @@ pub(crate) async fn operator(world: World) -> World {
             .await
             .unwrap();
         bmcs.switch(&node, true);
-        world.settled().await;
+        world.wait_healthy().await;
     })
     .await;
     world

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::ByteString;
 use serde_json::{Value, json};
-use swimlet_e2e::{Ledger, Mode, NAMESPACE, Release, SOON, Setup, World};
+use swimlet_e2e::{MarkCounter, Mode, NAMESPACE, Release, SOON, Setup, World};
 use swimlet_rig::{User, eventually};
 use tokio::process::Command;
 
@@ -42,12 +42,12 @@ pub(crate) async fn cluster() -> World {
         world.install(Release::current(), Mode::Enforce),
         early_doctor
     );
-    world.settled().await;
+    world.wait_healthy().await;
     world
 }
 
 pub(crate) async fn firewall(world: World) -> World {
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
     let page = prints(&world, &User::Admin, "status", "State Working").await;
     assert!(!page.contains("port-forward"), "{page}");
 
@@ -58,7 +58,7 @@ pub(crate) async fn firewall(world: World) -> World {
         let command = format!("create {binding} --serviceaccount=default:anna");
         world.kubectl(&command).await;
     }
-    for node in world.places() {
+    for node in world.aggregator_nodes() {
         node.block_remote_tcp(ADMIN_PORT).unwrap();
     }
     let page = prints(
@@ -79,10 +79,10 @@ pub(crate) async fn firewall(world: World) -> World {
         "{page}"
     );
     assert!(!page.contains("left to Kubernetes"), "{page}");
-    for node in world.places() {
-        node.heal().unwrap();
+    for node in world.aggregator_nodes() {
+        node.clear_firewall().unwrap();
     }
-    ledger.check(&world, &[]);
+    marks.assert_at_most(&world, &[]);
     world
 }
 
@@ -112,7 +112,7 @@ pub(crate) async fn mutating_webhook(world: World) -> World {
     let warning = finds(&world, "node webhooks", "overcommit/nodes.swimlet.test").await;
 
     let node = world.victim(0);
-    world.kill(&node);
+    world.cut_power(&node);
     let denial = "swimlet may not change the metadata of a Node";
     let page = prints(&world, &User::Admin, "status", denial).await;
     assert!(page.contains("State Degraded"), "{page}");
@@ -126,19 +126,19 @@ pub(crate) async fn mutating_webhook(world: World) -> World {
     let condition: Value = serde_saphyr::from_str(&advice[advice.find('{').unwrap()..]).unwrap();
     configuration["webhooks"][0]["matchConditions"] = json!([condition]);
     world.apply(&configuration).await.unwrap();
-    world.wait_unreachable(node.name()).await;
+    world.wait_marked(node.name()).await;
     prints(&world, &User::Admin, "status", "Working: 1 of 5 nodes down").await;
     let page = prints(&world, &User::Admin, "doctor", "ok writes").await;
     assert!(!page.contains("node webhooks"), "{page}");
     world
         .kubectl("delete mutatingwebhookconfiguration overcommit")
         .await;
-    world.revive(&node).await;
+    world.power_on_and_rejoin(&node).await;
     world
 }
 
 pub(crate) async fn accounts(world: World) -> World {
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
     world
         .kubectl("delete clusterrolebinding swimlet-aggregator")
         .await;
@@ -156,7 +156,7 @@ pub(crate) async fn accounts(world: World) -> World {
     prints(&world, &User::Admin, "doctor", "FAILED service accounts").await;
     let found = finds(&world, "service accounts", replaced).await;
     // The tests' helpers expect the aggregators on the first three nodes.
-    for node in world.nodes.iter().skip(world.places().len()) {
+    for node in world.nodes.iter().skip(world.aggregator_nodes().len()) {
         world.kubectl(&format!("cordon {}", node.name())).await;
     }
     let (cure, _) = found["next"].as_str().unwrap().split_once('#').unwrap();
@@ -171,7 +171,7 @@ pub(crate) async fn accounts(world: World) -> World {
     })
     .await
     .unwrap();
-    ledger.check(&world, &[]);
+    marks.assert_at_most(&world, &[]);
     world
 }
 

@@ -35,7 +35,7 @@ pub(crate) async fn pushed_and_pulled(world: World) -> World {
             .unwrap();
     }
     world.install(&release, Mode::Enforce).await;
-    world.settled().await;
+    world.wait_healthy().await;
     for pod in world.pods(Role::Agent).await.unwrap() {
         let status = &pod.status.unwrap().container_statuses.unwrap()[0];
         let pulled = format!("{address}/swimlet@sha256:");

@@ -9,7 +9,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::{Api, ListParams};
 use serde_json::Value;
 use swimlet_e2e::fencing::{self, Workload};
-use swimlet_e2e::{Mode, Release, World, programs};
+use swimlet_e2e::{Mode, Release, World, kubectl_folder};
 use swimlet_rig::{User, repository};
 use tokio::process::Command;
 use tokio::time::{Instant, sleep};
@@ -31,7 +31,10 @@ pub(crate) async fn predictions(world: World) -> World {
     let victim = world.victim(0);
     workloads::create(&world).await;
     let mut misses = Vec::new();
-    let alone = compare(&world, "kubernetes", &mut misses, || world.kill(&victim)).await;
+    let alone = compare(&world, "kubernetes", &mut misses, || {
+        world.cut_power(&victim)
+    })
+    .await;
     victim.power_on().unwrap();
     world.wait_ready(VICTIM, "True", None).await;
 
@@ -41,11 +44,11 @@ pub(crate) async fn predictions(world: World) -> World {
     assert!(guide.unwrap().contains(patch), "{command}");
     shell(&world, command).await;
     world.install(Release::current(), Mode::Enforce).await;
-    world.settled().await;
+    world.wait_healthy().await;
     doctor_names_a_blocked_port(&world).await;
-    let marked = compare(&world, "swimlet", &mut misses, || world.kill(&victim)).await;
+    let marked = compare(&world, "swimlet", &mut misses, || world.cut_power(&victim)).await;
     assert_eq!(marked[SINGLE]["swimlet"]["seconds"], 71);
-    world.revive(&victim).await;
+    world.power_on_and_rejoin(&victim).await;
 
     world.install_fencer().await;
     let bmcs = world.start_bmcs("bmc").await;
@@ -64,8 +67,8 @@ pub(crate) async fn predictions(world: World) -> World {
             .eq(["Deployment default/local"])
     );
     bmcs.switch(&victim, true);
-    world.wait_returned(&victim).await;
-    world.settled().await;
+    world.wait_fence_completed(&victim).await;
+    world.wait_healthy().await;
 
     workloads::apply_other_changes(&world).await;
     let changed = impact(&world).await;
@@ -80,10 +83,10 @@ pub(crate) async fn predictions(world: World) -> World {
 
 /// A firewall drops the API server's requests to an aggregator.
 async fn doctor_names_a_blocked_port(world: &World) {
-    let node = &world.places()[2];
+    let node = &world.aggregator_nodes()[2];
     node.block_tcp(10_273).unwrap();
     let found = shell(world, "! kubectl swimlet doctor -o json").await;
-    node.heal().unwrap();
+    node.clear_firewall().unwrap();
     assert!(
         found.contains("allow TCP 10273 from the API server to its node"),
         "{found}"
@@ -96,7 +99,7 @@ async fn shell(world: &World, line: &str) -> String {
     let mut shell = Command::new("/bin/sh");
     shell
         .env_clear()
-        .env("PATH", programs(world))
+        .env("PATH", kubectl_folder(world))
         .env("KUBECONFIG", admin);
     shell.env("HOME", world.control_plane.folder());
     let output = shell.args(["-c", line]).output().await.unwrap();

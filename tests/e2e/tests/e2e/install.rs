@@ -7,9 +7,9 @@ use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use kube::{Api, ResourceExt};
 use serde_json::{Value, json};
 use swimlet_cluster::heartbeats::{HEARTBEAT_TOLERATION, request_patch};
-use swimlet_e2e::{Ledger, Mode, NAMESPACE, Release, SOON, Setup, World};
+use swimlet_e2e::{MarkCounter, Mode, NAMESPACE, Release, SOON, Setup, World};
 use swimlet_protocol::Role;
-use swimlet_rig::{User, eventually, holds};
+use swimlet_rig::{User, consistently, eventually};
 
 use crate::chart;
 
@@ -58,7 +58,7 @@ pub(crate) async fn without_dns() -> World {
     .unwrap();
     let took = world.install(Release::current(), Mode::Enforce).await;
     eprintln!("the agents were ready {took:.1?} after helm install began; the target is 30 s");
-    world.settled().await;
+    world.wait_healthy().await;
     // An agent that starts without the CA can wait 90 s for its kubelet to refresh the volume.
     for node in &world.nodes {
         let log = world.log(Role::Agent, node).await;
@@ -93,7 +93,7 @@ pub(crate) async fn tainted_node(world: World) -> World {
     })
     .await
     .unwrap();
-    holds(BEYOND_AN_EVICTION, "the agent to stay", async || {
+    consistently(BEYOND_AN_EVICTION, "the agent to stay", async || {
         Ok(world.pod(Role::Agent, &node).await?.uid() == pod.uid())
     })
     .await
@@ -104,7 +104,7 @@ pub(crate) async fn tainted_node(world: World) -> World {
 
 /// Helm empties both objects of the CA, and replaces every aggregator right afterwards.
 pub(crate) async fn force_replace(world: World) -> World {
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
     let (ca, version) = stored_ca(&world).await;
     // The new aggregators must stay off the node that fails later.
     let worker = world.victim(0);
@@ -115,8 +115,8 @@ pub(crate) async fn force_replace(world: World) -> World {
     let (restored, new_version) = stored_ca(&world).await;
     assert_ne!(new_version, version, "Helm did not replace the Secret");
     assert_eq!(restored, ca);
-    world.settled().await;
-    ledger.check(&world, &[]);
+    world.wait_healthy().await;
+    marks.assert_at_most(&world, &[]);
     world
 }
 
@@ -132,11 +132,11 @@ async fn stored_ca(world: &World) -> (Value, Option<String>) {
 
 /// The leader's own heartbeat request is admitted too.
 pub(crate) async fn crash(world: World) -> World {
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
     let node = world.victim(0);
     let before = world.heartbeat_requests_to(&node).await;
-    world.kill(&node);
-    world.wait_unreachable(node.name()).await;
+    world.cut_power(&node);
+    world.wait_marked(node.name()).await;
     eventually(SOON, "a heartbeat request to be admitted", async || {
         ensure!(
             world.heartbeat_requests_to(&node).await > before,
@@ -146,7 +146,7 @@ pub(crate) async fn crash(world: World) -> World {
     })
     .await
     .unwrap();
-    ledger.check(&world, &[(node.name(), 1)]);
+    marks.assert_at_most(&world, &[(node.name(), 1)]);
     world
 }
 

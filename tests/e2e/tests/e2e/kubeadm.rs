@@ -10,7 +10,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
 use kube::Api;
 use serde_json::{Value, json};
-use swimlet_e2e::{NAMESPACE, Release, SOON, Setup, World, programs};
+use swimlet_e2e::{NAMESPACE, Release, SOON, Setup, World, kubectl_folder};
 use swimlet_rig::{NodeSpec, Options, User, eventually, helm_binary, repository};
 use tokio::process::Command;
 use tokio::time::{Instant, sleep_until};
@@ -84,7 +84,7 @@ impl Run {
         self.world.helm_upgrade(&["--set=mode=enforce"]).await;
         let rollout = format!("kubectl -n {NAMESPACE} rollout status deploy/swimlet-aggregator");
         succeed(&self.world, &rollout).await;
-        self.world.settled().await;
+        self.world.wait_healthy().await;
         self.advises("default Leases", &format!("first set {FLAG}3m"))
             .await;
     }
@@ -98,7 +98,7 @@ impl Run {
         let specs = ["node-4", "node-5"].map(NodeSpec::new);
         let joined = self.world.control_plane.add_nodes(&specs).await.unwrap();
         self.world.nodes.extend(joined);
-        self.world.settled().await;
+        self.world.wait_healthy().await;
         self.wait_leases(200).await;
         self.advises("slow Leases", "no further step is needed")
             .await;
@@ -141,7 +141,7 @@ impl Run {
         self.record("kubeadm upgrade", Ok(()));
         self.advises("Leases off", "first set nodeLeaseDurationSeconds: 200")
             .await;
-        self.world.settled().await;
+        self.world.wait_healthy().await;
         proof::all_pass(&self.world).await;
         self.crash().await;
     }
@@ -237,14 +237,14 @@ impl Run {
     async fn crash(&mut self) {
         let node = self.world.victim(self.crashes.len());
         let began = Timestamp::now();
-        self.world.kill(&node);
-        self.world.wait_unreachable(node.name()).await;
+        self.world.cut_power(&node);
+        self.world.wait_marked(node.name()).await;
         let took = Timestamp::now().duration_since(began).as_secs_f64();
         node.power_on().unwrap();
         self.world.wait_ready(node.name(), "True", None).await;
         let away = began..Timestamp::now();
         self.crashes.push((node.name().to_owned(), away));
-        self.world.settled().await;
+        self.world.wait_healthy().await;
         self.record(&format!("a crash, marked after {took:.1} s"), Ok(()));
     }
 
@@ -302,7 +302,7 @@ fn guide_step(section: &str, step: usize) -> String {
 
 /// Runs `script` in an operator's shell, which has kubectl with the plugin, Helm and ssh.
 async fn shell(world: &World, script: &str) -> Result<Output> {
-    let (cluster, programs, helm) = (&world.control_plane, programs(world), helm_binary()?);
+    let (cluster, programs, helm) = (&world.control_plane, kubectl_folder(world), helm_binary()?);
     let path = [programs, helm.with_file_name(""), "/usr/bin".into()];
     let mut bash = Command::new("timeout");
     bash.args(["5m", "bash", "-c", script]).env_clear();
@@ -313,7 +313,10 @@ async fn shell(world: &World, script: &str) -> Result<Output> {
 }
 
 async fn succeed(world: &World, script: &str) -> Output {
-    world.control_plane.write_ssh(&programs(world)).unwrap();
+    world
+        .control_plane
+        .write_ssh(&kubectl_folder(world))
+        .unwrap();
     let output = shell(world, script).await.unwrap();
     assert!(output.status.success(), "{script}\n{output:?}");
     output

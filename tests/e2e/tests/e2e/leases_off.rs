@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use swimlet_e2e::{Ledger, Mode, SOON, Setup, World};
+use swimlet_e2e::{MarkCounter, Mode, SOON, Setup, World};
 use swimlet_rig::{AuditEvent, Node, eventually};
 use tokio::time::{Instant, sleep};
 
@@ -28,7 +28,7 @@ pub(crate) fn setup(nodes: usize) -> Setup {
 /// Healthy nodes get no heartbeat requests.
 pub(crate) async fn steady_state(world: World) -> World {
     let requests = world.heartbeat_requests().len();
-    world.nothing_is_written(Duration::from_secs(10)).await;
+    world.assert_no_writes_for(Duration::from_secs(10)).await;
     assert_eq!(world.heartbeat_requests().len(), requests);
     assert_eq!(world.node_requests().len(), 0);
     world
@@ -57,7 +57,7 @@ pub(crate) async fn zone_loses_its_peers(world: World) -> World {
 
 /// Cuts `nodes` off from all other nodes. Their kubelets must be asked, and no node marked.
 async fn survives_isolation(world: &World, nodes: &[Node], duration: Duration) {
-    let ledger = Ledger::open(world);
+    let marks = MarkCounter::start(world);
     let mut asked_before = Vec::new();
     for node in nodes {
         asked_before.push(world.heartbeat_requests_to(node).await);
@@ -70,41 +70,41 @@ async fn survives_isolation(world: &World, nodes: &[Node], duration: Duration) {
             .await
             .unwrap();
         }
-        ledger.holds(world, duration, &[]).await;
+        marks.assert_at_most_for(world, duration, &[]).await;
     };
     world.while_isolated(nodes, are_asked_and_not_marked).await;
-    ledger.check(world, &[]);
+    marks.assert_at_most(world, &[]);
 }
 
 /// The agent leaves gracefully, so only the missing echo shows that the node is gone.
 pub(crate) async fn shutdown(world: World) -> World {
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
     let node = world.victim(1);
     node.shut_down().await.unwrap();
     let power_off = Instant::now();
     world.wait_ready(node.name(), "Unknown", None).await;
     let took = power_off.elapsed();
     eprintln!("Leases off: marked {took:.1?} after an orderly shutdown; the target is 10 s");
-    world.revive(&node).await;
-    assert_eq!(world.writes_to(node.name()), 1);
-    ledger.check(&world, &[(node.name(), 1)]);
+    world.power_on_and_rejoin(&node).await;
+    assert_eq!(world.status_writes_to(node.name()), 1);
+    marks.assert_at_most(&world, &[(node.name(), 1)]);
     world
 }
 
 /// Scenario 19. The zone stays off.
 pub(crate) async fn zone_loses_power(world: World) -> World {
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
     let zone = last_zone(&world);
     let power_off = Instant::now();
     for node in &zone {
-        world.kill(node);
+        world.cut_power(node);
     }
     for node in &zone {
-        world.wait_unreachable(node.name()).await;
+        world.wait_marked(node.name()).await;
     }
     let took = power_off.elapsed();
     eprintln!("Leases off: a zone was marked {took:.1?} after it lost power");
-    ledger.check(&world, &zone.each_ref().map(|node| (node.name(), 1)));
+    marks.assert_at_most(&world, &zone.each_ref().map(|node| (node.name(), 1)));
     world
 }
 
@@ -115,7 +115,7 @@ pub(crate) async fn soak(world: World) -> World {
     let conditions = async || {
         let mut conditions = Vec::new();
         for node in &world.nodes {
-            let ready = world.ready(node.name()).await.unwrap();
+            let ready = world.ready_condition(node.name()).await.unwrap();
             conditions.push((node.name(), ready.status, ready.last_transition_time));
         }
         conditions
@@ -126,7 +126,11 @@ pub(crate) async fn soak(world: World) -> World {
     while began.elapsed() < duration {
         sleep(CHECK_EVERY).await;
         assert_eq!(conditions().await, at_start, "a Ready condition changed");
-        assert_eq!(world.writes().len(), 0, "swimlet marked a node or a pod");
+        assert_eq!(
+            world.node_and_pod_writes().len(),
+            0,
+            "swimlet marked a node or a pod"
+        );
         let all = liveness_writes(&world);
         writes = std::array::from_fn(|kind| all[kind] - writes_at_start[kind]);
         let ([leases, requests, reports], seconds) = (writes, began.elapsed().as_secs());

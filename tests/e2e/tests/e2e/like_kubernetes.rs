@@ -12,7 +12,7 @@ use kube::api::{Api, ListParams, ObjectMeta, PostParams};
 use kube::{Resource, ResourceExt};
 use serde_json::json;
 use swimlet_cluster::heartbeats::HEARTBEAT_TOLERATION;
-use swimlet_e2e::{Ledger, NAMESPACE, SOON, World};
+use swimlet_e2e::{MarkCounter, NAMESPACE, SOON, World};
 use swimlet_protocol::Role;
 use swimlet_rig::{Node, Signal, User, eventually};
 use tokio::net::TcpStream;
@@ -33,13 +33,13 @@ const THROTTLED_FOR: Duration = Duration::from_secs(150);
 /// A cluster with a Service that has a pod on each node.
 pub(crate) async fn cluster(nodes: usize) -> World {
     let world = leases_off::cluster_of(nodes).await;
-    world.serve(&world.nodes).await;
+    world.deploy_web_servers(&world.nodes).await;
     world
 }
 
 /// All processes stop, and the kernels still accept connections.
 pub(crate) async fn three_hosts_hang(world: World) -> World {
-    let (ledger, began) = (Ledger::open(&world), Instant::now());
+    let (mark_counter, began) = (MarkCounter::start(&world), Instant::now());
     let nodes = [0, 1, 2].map(|index| world.victim(index));
     nodes.iter().for_each(|node| node.freeze());
     are_marked(&world, &nodes, began, "it hung with two others").await;
@@ -47,14 +47,14 @@ pub(crate) async fn three_hosts_hang(world: World) -> World {
         connect_to_kubelet(node).await.unwrap();
         node.thaw();
     }
-    world.settled().await;
-    ledger.check(&world, &nodes.each_ref().map(|node| (node.name(), 1)));
+    world.wait_healthy().await;
+    mark_counter.assert_at_most(&world, &nodes.each_ref().map(|node| (node.name(), 1)));
     world
 }
 
 /// An update stops the runtime, the containers and the kubelet of half of the nodes. They stay broken.
 pub(crate) async fn three_nodes_lose_their_runtime(world: World) -> World {
-    let (ledger, began) = (Ledger::open(&world), Instant::now());
+    let (mark_counter, began) = (MarkCounter::start(&world), Instant::now());
     let nodes = [0, 1, 2].map(|index| world.victim(index));
     for node in &nodes {
         node.kubelet().kill().unwrap();
@@ -75,19 +75,19 @@ pub(crate) async fn three_nodes_lose_their_runtime(world: World) -> World {
     let marked = are_marked(&world, &nodes, began, "it lost its runtime with two others");
     let ((), findings) = tokio::join!(marked, doctor_reports(&world, &cause));
     assert!(!findings.contains("must keep"), "{findings}");
-    ledger.check(&world, &nodes.each_ref().map(|node| (node.name(), 1)));
+    mark_counter.assert_at_most(&world, &nodes.each_ref().map(|node| (node.name(), 1)));
     world
 }
 
 /// The API server rejects all requests of one kubelet, except those for its Lease and its Node.
 pub(crate) async fn kubelet_is_throttled(world: World) -> World {
-    let (ledger, node) = (Ledger::open(&world), world.victim(0));
+    let (mark_counter, node) = (MarkCounter::start(&world), world.victim(0));
     let (name, requests) = (node.name(), requests_through(&world, &node));
     add_priority_level_with_one_seat(&world, &User::node(name)).await;
     let stays_ready = async {
         is_throttled(&world, name).await;
         let cause = format!("on {name}, only the proof check fails");
-        let unmarked = ledger.holds(&world, THROTTLED_FOR, &[]);
+        let unmarked = mark_counter.assert_at_most_for(&world, THROTTLED_FOR, &[]);
         tokio::join!(unmarked, doctor_reports(&world, &cause));
         is_throttled(&world, name).await;
     };
@@ -95,7 +95,10 @@ pub(crate) async fn kubelet_is_throttled(world: World) -> World {
     let requests = requests_through(&world, &node) - requests;
     eprintln!("a throttled kubelet got {requests} requests through its Node in {THROTTLED_FOR:?}");
     assert!(requests > 0, "the kubelet was not asked through its Node");
-    assert_eq!(world.serving().await.unwrap().len(), world.nodes.len());
+    assert_eq!(
+        world.nodes_with_ready_endpoints().await.unwrap().len(),
+        world.nodes.len()
+    );
     let kinds = "flowschema,prioritylevelconfiguration";
     world.kubectl(&["delete", kinds, "one-seat"]).await;
     // An open request would date the node's next failure too early.
@@ -107,13 +110,13 @@ pub(crate) async fn kubelet_is_throttled(world: World) -> World {
     .await
     .unwrap();
     all_pass(&world).await;
-    ledger.check(&world, &[]);
+    mark_counter.assert_at_most(&world, &[]);
     world
 }
 
 /// Every agent pod is restored from a backup that was taken after its first heartbeat request.
 pub(crate) async fn crash_with_restored_agent_pods(world: World) -> World {
-    let (ledger, node) = (Ledger::open(&world), world.victim(1));
+    let (mark_counter, node) = (MarkCounter::start(&world), world.victim(1));
     let sets = Api::<DaemonSet>::namespaced(world.client.clone(), NAMESPACE);
     let pods = Api::<Pod>::namespaced(world.client.clone(), NAMESPACE);
     let set = sets.get("swimlet-agent").await.unwrap();
@@ -134,20 +137,20 @@ pub(crate) async fn crash_with_restored_agent_pods(world: World) -> World {
     }
     let restored = agent_uids(&world).await;
     sets.create(&params, &as_in_a_backup(set)).await.unwrap();
-    world.settled().await;
+    world.wait_healthy().await;
     all_pass(&world).await;
     assert_eq!(agent_uids(&world).await, restored, "a pod was replaced");
 
     let began = Instant::now();
-    world.kill(&node);
+    world.cut_power(&node);
     let after = "it lost power with a restored agent pod";
     let (_, took) = time_to_mark(&world, &node, began, after).await;
     assert!(took <= CRASH_MARKED_WITHIN, "{took:?}");
     world.wait_endpoint(&node, false).await;
-    world.revive(&node).await;
+    world.power_on_and_rejoin(&node).await;
     world.wait_endpoint(&node, true).await;
     all_pass(&world).await;
-    ledger.check(&world, &[(node.name(), 1)]);
+    mark_counter.assert_at_most(&world, &[(node.name(), 1)]);
     world
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::json;
-use swimlet_e2e::{Ledger, SOON, World};
+use swimlet_e2e::{MarkCounter, SOON, World};
 use swimlet_rig::{NodeSpec, eventually};
 
 const SETTLED: Duration = Duration::from_secs(5);
@@ -11,27 +11,27 @@ const SETTLED: Duration = Duration::from_secs(5);
 /// Scenario 19: one zone of three loses power, three nodes and an aggregator with it.
 pub(crate) async fn zone_lost(world: World) -> World {
     const IN_THE_ZONE: usize = 2;
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
     let zone = [
         world.nodes[IN_THE_ZONE].clone(),
         world.nodes[IN_THE_ZONE + 3].clone(),
     ];
     for node in &zone {
-        world.kill(node);
+        world.cut_power(node);
     }
     for node in &zone {
-        world.wait_unreachable(node.name()).await;
+        world.wait_marked(node.name()).await;
     }
     let once: Vec<_> = zone.iter().map(|node| (node.name(), 1)).collect();
-    ledger.holds(&world, SETTLED, &once).await;
+    marks.assert_at_most_for(&world, SETTLED, &once).await;
     for node in &zone {
         node.power_on().unwrap();
     }
     for node in &zone {
         world.wait_ready(node.name(), "True", None).await;
     }
-    world.settled().await;
-    ledger.check(&world, &once);
+    world.wait_healthy().await;
+    marks.assert_at_most(&world, &once);
     world
 }
 
@@ -40,7 +40,7 @@ pub(crate) async fn zone_lost(world: World) -> World {
 pub(crate) async fn suspended(world: World) -> World {
     const MIGRATION: Duration = Duration::from_secs(10);
     const REBOOT: Duration = Duration::from_secs(35);
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
     let (short, long) = (world.victim(1), world.victim(2));
     short.suspend().unwrap();
     long.suspend().unwrap();
@@ -51,16 +51,16 @@ pub(crate) async fn suspended(world: World) -> World {
     for node in [&short, &long] {
         world.wait_ready(node.name(), "True", None).await;
     }
-    world.settled().await;
-    ledger.check(&world, &[(short.name(), 1), (long.name(), 1)]);
+    world.wait_healthy().await;
+    marks.assert_at_most(&world, &[(short.name(), 1), (long.name(), 1)]);
     world
 }
 
 /// Scenario 34: a live node has a dead node's address. Its responses are no evidence about the dead node.
 pub(crate) async fn address_reused(world: World) -> World {
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
     let (dead, alive) = (world.victim(4), world.victim(5));
-    world.kill(&dead);
+    world.cut_power(&dead);
     let addresses = json!([{ "type": "InternalIP", "address": alive.address() }]);
     let patch = json!({ "status": { "addresses": addresses } }).to_string();
     let status = [
@@ -72,54 +72,56 @@ pub(crate) async fn address_reused(world: World) -> World {
         &patch,
     ];
     world.kubectl(&status).await;
-    world.wait_unreachable(dead.name()).await;
-    ledger.holds(&world, SETTLED, &[(dead.name(), 1)]).await;
-    world.revive(&dead).await;
-    ledger.check(&world, &[(dead.name(), 1)]);
+    world.wait_marked(dead.name()).await;
+    marks
+        .assert_at_most_for(&world, SETTLED, &[(dead.name(), 1)])
+        .await;
+    world.power_on_and_rejoin(&dead).await;
+    marks.assert_at_most(&world, &[(dead.name(), 1)]);
     world
 }
 
 /// Scenario 30: the autoscaler taints a node, ends its machine and deletes the Node. The cluster is
 /// one node smaller afterwards.
 pub(crate) async fn scaled_down(mut world: World) -> World {
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
     let node = world.victim(5);
     let name = node.name();
     let taint = "ToBeDeletedByClusterAutoscaler=1766000000:NoSchedule";
     world.kubectl(&["taint", "node", name, taint]).await;
-    world.kill(&node);
+    world.cut_power(&node);
     world.kubectl(&["delete", "node", name]).await;
     world.nodes.retain(|other| other.name() != name);
     eventually(SOON, "the aggregators to forget it", async || {
-        let alive = world.sum("swimlet_nodes{verdict=\"Alive\"}").await as usize;
+        let alive = world.metric_sum("swimlet_nodes{verdict=\"Alive\"}").await as usize;
         Ok((alive == 3 * world.nodes.len()).then_some(()))
     })
     .await
     .unwrap();
-    ledger.holds(&world, SETTLED, &[]).await;
+    marks.assert_at_most_for(&world, SETTLED, &[]).await;
     world
 }
 
 /// A node joins a running cluster and gets an agent. Then it loses its network while it runs on.
 pub(crate) async fn added_and_unplugged(mut world: World) -> World {
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
     let spec = NodeSpec::new("node-added").zone("zone-b");
     let node = world.control_plane.add_node(&spec).await.unwrap();
     world.nodes.push(node.clone());
-    world.settled().await;
+    world.wait_healthy().await;
     node.link_down().unwrap();
-    world.wait_unreachable(node.name()).await;
+    world.wait_marked(node.name()).await;
     assert!(node.kubelet().is_running());
     node.link_up().unwrap();
-    world.settled().await;
-    ledger.check(&world, &[(node.name(), 1)]);
+    world.wait_healthy().await;
+    marks.assert_at_most(&world, &[(node.name(), 1)]);
     world
 }
 
 /// The agent leaves gracefully before the power goes, so swimlet waits for a heartbeat request to
 /// go unanswered.
 pub(crate) async fn shut_down(world: World) -> World {
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
     let node = world.nodes[3].clone();
     let name = node.name();
     let boot_id = async || {
@@ -127,19 +129,19 @@ pub(crate) async fn shut_down(world: World) -> World {
         status.node_info.unwrap().boot_id
     };
     let first_boot = boot_id().await;
-    world.serve(std::slice::from_ref(&node)).await;
+    world.deploy_web_servers(std::slice::from_ref(&node)).await;
     node.shut_down().await.unwrap();
     let left = "swimlet_mesh_members{state=\"left\"}";
-    let has_left = async || Ok(world.all_show(left).await?.then_some(()));
+    let has_left = async || Ok(world.all_aggregators_report(left).await?.then_some(()));
     eventually(SOON, "the agent's graceful leave", has_left)
         .await
         .unwrap();
     world.wait_ready(name, "Unknown", None).await;
     world.wait_endpoint(&node, false).await;
-    world.revive(&node).await;
+    world.power_on_and_rejoin(&node).await;
     world.wait_endpoint(&node, true).await;
     assert_ne!(boot_id().await, first_boot);
-    ledger.check(&world, &[(name, 1)]);
-    assert_eq!(world.writes_to(name), 1);
+    marks.assert_at_most(&world, &[(name, 1)]);
+    assert_eq!(world.status_writes_to(name), 1);
     world
 }

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Api;
-use swimlet_e2e::{Ledger, SOON, Setup, World, median};
+use swimlet_e2e::{MarkCounter, SOON, Setup, World, median};
 use swimlet_protocol::Role;
-use swimlet_rig::{Node, eventually, holds};
+use swimlet_rig::{Node, consistently, eventually};
 use tokio::time::Instant;
 
 const DELAY: Duration = Duration::from_secs(40);
@@ -19,7 +19,9 @@ pub(crate) async fn cluster() -> World {
     world
         .install_with(vec![format!("--set=nodeMarkDelay={}s", DELAY.as_secs())])
         .await;
-    world.serve(&[world.victim(0), world.victim(1)]).await;
+    world
+        .deploy_web_servers(&[world.victim(0), world.victim(1)])
+        .await;
     world
 }
 
@@ -31,7 +33,10 @@ pub(crate) async fn cable_out(world: World) -> World {
         .wait_event("Node", node.name(), "NodeMarkDelayed")
         .await;
     assert_eq!(event.type_.as_deref(), Some("Warning"));
-    assert_eq!(world.sum("swimlet_mark_delayed_nodes").await as u32, 0);
+    assert_eq!(
+        world.metric_sum("swimlet_mark_delayed_nodes").await as u32,
+        0
+    );
     world
 }
 
@@ -60,17 +65,20 @@ pub(crate) async fn crash_and_new_leader(world: World) -> World {
     /// A probe that was under way when the node crashed dates the failure a little earlier.
     const IN_FLIGHT: Duration = Duration::from_millis(500);
     let node = world.victim(1);
-    let (ledger, old) = (Ledger::open(&world), world.leader().await);
+    let (marks, old) = (MarkCounter::start(&world), world.leader().await);
     // Kubernetes counts its 50 s from the last renewal, so it does not mark the Node first.
     wait_for_renewal(&world, &node).await;
     let crashed = Instant::now();
-    world.kill(&node);
+    world.cut_power(&node);
     world.wait_endpoint(&node, false).await;
     let left = crashed.elapsed();
-    assert_eq!(world.ready(node.name()).await.unwrap().status, "True");
+    assert_eq!(
+        world.ready_condition(node.name()).await.unwrap().status,
+        "True"
+    );
 
     world.crash_member(Role::Aggregator, &old).await;
-    world.wait_unreachable(node.name()).await;
+    world.wait_marked(node.name()).await;
     let marked = crashed.elapsed();
     eprintln!(
         "crash: the endpoint was gone after {left:.1?}, and the Node marked after {marked:.1?}"
@@ -80,8 +88,8 @@ pub(crate) async fn crash_and_new_leader(world: World) -> World {
         "{marked:?}"
     );
     assert_ne!(world.leader().await.name(), old.name());
-    assert!(!world.pod_is_ready(&node).await.unwrap());
-    ledger.check(&world, &[(node.name(), 1)]);
+    assert!(!world.is_web_pod_ready(&node).await.unwrap());
+    marks.assert_at_most(&world, &[(node.name(), 1)]);
     world
 }
 
@@ -97,16 +105,20 @@ struct OutageTimes {
 
 /// Pulls a node's cable, and checks that its Node stays unchanged until after the delay.
 async fn outage(world: &World, node: &Node, lasts: Duration) -> OutageTimes {
-    let (name, ledger) = (node.name(), Ledger::open(world));
-    let transition = world.ready(name).await.unwrap().last_transition_time;
+    let (name, marks) = (node.name(), MarkCounter::start(world));
+    let transition = world
+        .ready_condition(name)
+        .await
+        .unwrap()
+        .last_transition_time;
     let stays_ready = async |until: Instant| {
         let left = until.saturating_duration_since(Instant::now());
         let is_unchanged = async || {
-            let ready = world.ready(name).await?;
+            let ready = world.ready_condition(name).await?;
             let is_same = ready.status == "True" && ready.last_transition_time == transition;
             Ok(is_same && world.unreachable_taints(name).await?.is_empty())
         };
-        holds(left, "a Ready Node without taints", is_unchanged)
+        consistently(left, "a Ready Node without taints", is_unchanged)
             .await
             .unwrap();
     };
@@ -128,8 +140,8 @@ async fn outage(world: &World, node: &Node, lasts: Duration) -> OutageTimes {
     };
     eprintln!("cable out for {lasts:?}: {times:.1?}");
     stays_ready(cut + MARKED_BY).await;
-    world.settled().await;
-    ledger.check(world, &[]);
+    world.wait_healthy().await;
+    marks.assert_at_most(world, &[]);
     times
 }
 

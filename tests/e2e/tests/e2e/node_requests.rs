@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use kube::ResourceExt;
-use swimlet_e2e::{Ledger, NAMESPACE, Release, SOON, World};
+use swimlet_e2e::{MarkCounter, NAMESPACE, Release, SOON, World};
 use swimlet_protocol::Role;
 use swimlet_rig::{Node, NodeSpec, Signal, eventually};
 use tokio::time::Instant;
@@ -24,8 +24,14 @@ const BEYOND_A_FALSE_MARK: Duration = Duration::from_secs(100);
 
 /// A node loses its peers. The admission policy lets the request pass, and a real kubelet resets it.
 pub(crate) async fn kubelet_answers(world: World) -> World {
-    let (ledger, node) = (Ledger::open(&world), world.victim(0));
-    let heartbeat = async || world.ready(node.name()).await.unwrap().last_heartbeat_time;
+    let (marks, node) = (MarkCounter::start(&world), world.victim(0));
+    let heartbeat = async || {
+        world
+            .ready_condition(node.name())
+            .await
+            .unwrap()
+            .last_heartbeat_time
+    };
     proof::deny_requests(&world).await;
     let before = heartbeat().await;
     let answers = async {
@@ -45,7 +51,9 @@ pub(crate) async fn kubelet_answers(world: World) -> World {
         .unwrap();
         assert_ne!(heartbeat().await, before);
         eventually(SOON, "the verdict MeshCutOff", async || {
-            let cut_off = world.sum("swimlet_nodes{verdict=\"MeshCutOff\"}").await;
+            let cut_off = world
+                .metric_sum("swimlet_nodes{verdict=\"MeshCutOff\"}")
+                .await;
             Ok((cut_off > 0.0).then_some(()))
         })
         .await
@@ -55,27 +63,29 @@ pub(crate) async fn kubelet_answers(world: World) -> World {
     world
         .while_isolated(std::slice::from_ref(&node), answers)
         .await;
-    ledger.check(&world, &[]);
+    marks.assert_at_most(&world, &[]);
     world
 }
 
 pub(crate) async fn crash_in_a_stuck_rollout(world: World) -> World {
     let node = world.victim(0);
     for _ in 0..setting("SWIMLET_E2E_TRIALS", 1) {
-        let (ledger, requests) = (Ledger::open(&world), world.node_requests().len());
+        let (marks, requests) = (MarkCounter::start(&world), world.node_requests().len());
         set_agent_image(&world, MISSING_IMAGE).await;
         replace_agent(&world, &node).await;
         wait_for_failed_pull(&world, &node).await;
-        ledger.holds(&world, Duration::from_secs(20), &[]).await;
+        marks
+            .assert_at_most_for(&world, Duration::from_secs(20), &[])
+            .await;
         assert_eq!(world.node_requests().len(), requests, "in a stuck rollout");
         let marked = crash_until_marked(&world, &node, "it lost power in a stuck rollout");
         let (took, ()) = tokio::join!(marked, is_reported_before_its_mark(&world, &node));
         assert!(took <= MARKED_WITHIN, "{took:?}");
         set_agent_image(&world, &Release::current().image).await;
         replace_agent(&world, &node).await;
-        world.revive(&node).await;
+        world.power_on_and_rejoin(&node).await;
         proof::all_pass(&world).await;
-        ledger.check(&world, &[(node.name(), 1)]);
+        marks.assert_at_most(&world, &[(node.name(), 1)]);
     }
     world
 }
@@ -84,8 +94,8 @@ pub(crate) async fn crash_in_a_stuck_rollout(world: World) -> World {
 pub(crate) async fn crash_of_a_new_node(world: World) -> World {
     set_agent_image(&world, MISSING_IMAGE).await;
     for trial in 0..setting("SWIMLET_E2E_TRIALS", 1) {
-        let (ledger, spec) = (
-            Ledger::open(&world),
+        let (marks, spec) = (
+            MarkCounter::start(&world),
             NodeSpec::new(&format!("node-new-{trial}")),
         );
         let node = world.control_plane.add_node(&spec).await.unwrap();
@@ -93,7 +103,7 @@ pub(crate) async fn crash_of_a_new_node(world: World) -> World {
         let after = "it lost power before its agent started";
         let took = crash_until_marked(&world, &node, after).await;
         assert!(took <= NEW_NODE_MARKED_WITHIN, "{took:?}");
-        ledger.check(&world, &[(node.name(), 1)]);
+        marks.assert_at_most(&world, &[(node.name(), 1)]);
     }
     world
 }
@@ -101,7 +111,7 @@ pub(crate) async fn crash_of_a_new_node(world: World) -> World {
 /// The kubelet pulls one image at a time, from a registry that never answers. The agent crashes after its
 /// own image was garbage-collected.
 pub(crate) async fn restart_behind_a_slow_pull(world: World) -> World {
-    let (ledger, node) = (Ledger::open(&world), world.victim(0));
+    let (marks, node) = (MarkCounter::start(&world), world.victim(0));
     for trial in 0..setting("SWIMLET_E2E_TRIALS", 1) {
         let registry = node.in_network(|| Ok(TcpListener::bind("127.0.0.1:0")?));
         let registry = registry.unwrap().join().unwrap().unwrap();
@@ -121,7 +131,9 @@ pub(crate) async fn restart_behind_a_slow_pull(world: World) -> World {
         let requests = requests_through(&world, &node);
         world.signal(Role::Agent, &node, Signal::KILL);
 
-        ledger.holds(&world, BEYOND_A_FALSE_MARK, &[]).await;
+        marks
+            .assert_at_most_for(&world, BEYOND_A_FALSE_MARK, &[])
+            .await;
         let status = world.pod(Role::Agent, &node).await.unwrap().status.unwrap();
         let state = status.container_statuses.unwrap().remove(0).state.unwrap();
         assert!(
@@ -140,16 +152,16 @@ pub(crate) async fn restart_behind_a_slow_pull(world: World) -> World {
         world
             .kubectl(&format!("delete pod big-{trial} --wait=false"))
             .await;
-        world.settled().await;
+        world.wait_healthy().await;
         proof::all_pass(&world).await;
     }
-    ledger.check(&world, &[]);
+    marks.assert_at_most(&world, &[]);
     world
 }
 
 async fn crash_until_marked(world: &World, node: &Node, after: &str) -> Duration {
     let (requests, began) = (requests_through(world, node), Instant::now());
-    world.kill(node);
+    world.cut_power(node);
     let (_, took) = time_to_mark(world, node, began, after).await;
     assert_eq!(requests_through(world, node), requests + 1);
     took

@@ -9,14 +9,14 @@ use swimlet_rig::{Node, eventually};
 pub(crate) async fn death(world: World) -> World {
     let node = world.victim(0);
     let name = node.name().to_owned();
-    world.serve(std::slice::from_ref(&node)).await;
-    world.kill(&node);
+    world.deploy_web_servers(std::slice::from_ref(&node)).await;
+    world.cut_power(&node);
     eventually(
         SOON,
         "the metric of writes that would have been made",
         async || {
             let would = world
-                .sum("swimlet_condition_writes_total{outcome=\"would_write\"}")
+                .metric_sum("swimlet_condition_writes_total{outcome=\"would_write\"}")
                 .await;
             Ok((would >= 1.0).then_some(()))
         },
@@ -37,11 +37,11 @@ pub(crate) async fn death(world: World) -> World {
     // Kubernetes marks it much later, with its own reason.
     let ready = world.wait_ready(&name, "Unknown", None).await;
     assert_eq!(ready.reason.as_deref(), Some("NodeStatusUnknown"));
-    let writes = world.writes();
+    let writes = world.node_and_pod_writes();
     assert!(writes.is_empty(), "observe mode wrote: {writes:?}");
     // The README's installation turns them on, so that it reports what enforce mode would do.
     assert!(world.heartbeat_requests_to(&node).await > 0);
-    world.revive(&node).await;
+    world.power_on_and_rejoin(&node).await;
     let failure = json!({ "outcome": "failure", "enforced": false, "open": false });
     let incident = world.wait_incident(&name, failure).await;
     let times = ["marked_ms", "kubernetes_ms", "away_ms"].map(|key| incident[key].as_u64());
@@ -69,20 +69,20 @@ pub(crate) async fn false_positives(world: World) -> World {
 
     let leader = world.leader().await;
     let standby = world
-        .places()
+        .aggregator_nodes()
         .iter()
         .rfind(|node| node.name() != leader.name());
     unplug(standby.unwrap(), json!({ "outcome": "brief" })).await;
-    world.settled().await;
+    world.wait_healthy().await;
 
     let incidents = world.wait_incidents_stored().await;
-    for place in world.places() {
-        world.stop_member(Role::Aggregator, place).await;
+    for host in world.aggregator_nodes() {
+        world.stop_member(Role::Aggregator, host).await;
     }
-    for place in world.places() {
-        world.start_member(Role::Aggregator, place).await;
+    for host in world.aggregator_nodes() {
+        world.start_member(Role::Aggregator, host).await;
     }
-    world.settled().await;
+    world.wait_healthy().await;
     assert_eq!(world.incidents().await, incidents);
     eprintln!("{}", crate::ask::as_admin(&world, &["history"]).await);
     world

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use serde_json::json;
-use swimlet_e2e::{Ledger, Mode, SOON, Setup, World};
+use swimlet_e2e::{MarkCounter, Mode, SOON, Setup, World};
 use swimlet_protocol::Role;
 use swimlet_rig::{DeadConnections, Node, Process, Signal, eventually};
 
@@ -51,7 +51,7 @@ pub(crate) async fn mark_follows_the_return(mut world: World, away: Away) -> Wor
         Away::ApiServers => ([2, 0], "kube-apiserver"),
     };
     for (victim, seconds) in victims.into_iter().zip([8, 20]) {
-        let ledger = Ledger::open(&world);
+        let mark_counter = MarkCounter::start(&world);
         let mut survivors = world.nodes.clone();
         let node = survivors.remove(victim);
         let running = survivors.iter().flat_map(|survivor| survivor.running());
@@ -59,22 +59,24 @@ pub(crate) async fn mark_follows_the_return(mut world: World, away: Away) -> Wor
             .filter(|process| process.name() == program)
             .collect();
         assert_eq!(processes.len(), survivors.len());
-        world.kill(&node);
+        world.cut_power(&node);
         let outage = Duration::from_secs(seconds);
         let returned = interrupt(&world, away, &survivors, &processes, outage).await;
 
         world.reconnect().await;
-        world.wait_unreachable(node.name()).await;
-        let writes = world.writes().into_iter();
+        world.wait_marked(node.name()).await;
+        let writes = world.node_and_pod_writes().into_iter();
         let mut marks = writes.filter(|write| write.name == node.name() && write.code == 200);
         let marked = marks.next_back().unwrap().received;
         let took = marked.duration_since(returned).as_secs_f64();
         eprintln!("{away:?} away for {seconds} s: marked {took:.1} s after the return");
         assert!(took <= MARKED_AFTER_RETURN_S, "{took:.1} s");
-        world.revive(&node).await;
+        world.power_on_and_rejoin(&node).await;
         world.control_plane.wait_api_servers().await.unwrap();
         let once = [(node.name(), 1)];
-        ledger.holds(&world, AFTER_REVIVAL, &once).await;
+        mark_counter
+            .assert_at_most_for(&world, AFTER_REVIVAL, &once)
+            .await;
     }
     world
 }
@@ -120,44 +122,46 @@ async fn interrupt(
 
 /// Scenario 23: a node fails during an API server outage. Afterwards only that node is marked.
 pub(crate) async fn api_server_away(world: World) -> World {
-    let ledger = Ledger::open(&world);
+    let mark_counter = MarkCounter::start(&world);
     let node = world.victim(1);
     world.control_plane.api_server().unwrap().kill().unwrap();
-    world.kill(&node);
+    world.cut_power(&node);
     tokio::time::sleep(OUTAGE).await;
     world.control_plane.restart_api_server().await.unwrap();
-    world.wait_unreachable(node.name()).await;
-    ledger.holds(&world, SETTLED, &[(node.name(), 1)]).await;
-    world.revive(&node).await;
-    ledger.check(&world, &[(node.name(), 1)]);
+    world.wait_marked(node.name()).await;
+    mark_counter
+        .assert_at_most_for(&world, SETTLED, &[(node.name(), 1)])
+        .await;
+    world.power_on_and_rejoin(&node).await;
+    mark_counter.assert_at_most(&world, &[(node.name(), 1)]);
     world
 }
 
 /// The API server answers nothing, because its etcd stands still: requests hang instead of failing.
 pub(crate) async fn etcd_frozen(world: World) -> World {
-    let ledger = Ledger::open(&world);
+    let mark_counter = MarkCounter::start(&world);
     let etcd = world.control_plane.etcd().unwrap();
     etcd.freeze().unwrap();
     tokio::time::sleep(STANDSTILL).await;
     etcd.thaw().unwrap();
-    world.settled().await;
-    ledger.check(&world, &[]);
+    world.wait_healthy().await;
+    mark_counter.assert_at_most(&world, &[]);
     let node = world.victim(2);
-    world.kill(&node);
-    world.wait_unreachable(node.name()).await;
-    ledger.check(&world, &[(node.name(), 1)]);
-    world.revive(&node).await;
+    world.cut_power(&node);
+    world.wait_marked(node.name()).await;
+    mark_counter.assert_at_most(&world, &[(node.name(), 1)]);
+    world.power_on_and_rejoin(&node).await;
     world
 }
 
 /// A restarted controller manager removes the taints and adds them again. Neither that nor a Lease update by another
 /// client is evidence about the node.
 pub(crate) async fn controller_manager_restarted(world: World) -> World {
-    let ledger = Ledger::open(&world);
+    let mark_counter = MarkCounter::start(&world);
     let node = world.victim(3);
     let name = node.name();
-    world.kill(&node);
-    world.wait_unreachable(name).await;
+    world.cut_power(&node);
+    world.wait_marked(name).await;
     tainted(&world, name).await;
     world
         .control_plane
@@ -167,36 +171,38 @@ pub(crate) async fn controller_manager_restarted(world: World) -> World {
     let note = json!({ "metadata": { "annotations": { "touched": "by somebody" } } }).to_string();
     let lease = ["-n", "kube-node-lease", "patch", "lease", name, "-p", &note];
     world.kubectl(&lease).await;
-    ledger.holds(&world, SETTLED, &[(name, 1)]).await;
+    mark_counter
+        .assert_at_most_for(&world, SETTLED, &[(name, 1)])
+        .await;
     tainted(&world, name).await;
-    let ready = world.ready(name).await.unwrap();
+    let ready = world.ready_condition(name).await.unwrap();
     assert_eq!(ready.reason.as_deref(), Some("NodeUnreachableFromPeers"));
-    world.revive(&node).await;
-    ledger.check(&world, &[(name, 1)]);
+    world.power_on_and_rejoin(&node).await;
+    mark_counter.assert_at_most(&world, &[(name, 1)]);
     world
 }
 
 /// The leader and its kubelet lose the API server, too briefly for the node to be marked. Another aggregator takes
 /// over, and no node is marked.
 pub(crate) async fn leader_without_api_server(world: World) -> World {
-    let ledger = Ledger::open(&world);
+    let mark_counter = MarkCounter::start(&world);
     let node = world.leader().await;
     let control_plane = world.control_plane.host().address();
-    node.cut_from(&[control_plane]).unwrap();
+    node.block_peers(&[control_plane]).unwrap();
     eventually(SOON, "another to lead", async || {
         Ok((world.leader().await.name() != node.name()).then_some(()))
     })
     .await
     .unwrap();
-    node.heal().unwrap();
-    world.settled().await;
-    ledger.check(&world, &[]);
+    node.clear_firewall().unwrap();
+    world.wait_healthy().await;
+    mark_counter.assert_at_most(&world, &[]);
     world
 }
 
 /// Scenario 21: the leader is frozen just before it marks a node. Another takes over, and the first resumes.
 pub(crate) async fn leader_frozen(world: World) -> World {
-    let ledger = Ledger::open(&world);
+    let mark_counter = MarkCounter::start(&world);
     let leader = world.leader().await;
     let node = world.victim(4);
     let looks = || {
@@ -205,7 +211,7 @@ pub(crate) async fn leader_frozen(world: World) -> World {
             .len()
     };
     let before = looks();
-    world.kill(&node);
+    world.cut_power(&node);
     // The leader reads the Lease of a suspected node, seconds before it would mark it.
     eventually(SOON, "the leader to suspect it", async || {
         Ok((looks() > before).then_some(()))
@@ -213,12 +219,14 @@ pub(crate) async fn leader_frozen(world: World) -> World {
     .await
     .unwrap();
     world.signal(Role::Aggregator, &leader, Signal::STOP);
-    world.wait_unreachable(node.name()).await;
+    world.wait_marked(node.name()).await;
     world.signal(Role::Aggregator, &leader, Signal::CONT);
     let once = [(node.name(), 1)];
-    ledger.holds(&world, SETTLED, &once).await;
-    world.revive(&node).await;
-    ledger.check(&world, &once);
+    mark_counter
+        .assert_at_most_for(&world, SETTLED, &once)
+        .await;
+    world.power_on_and_rejoin(&node).await;
+    mark_counter.assert_at_most(&world, &once);
     world
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::Value;
-use swimlet_e2e::{Ledger, SOON, World};
+use swimlet_e2e::{MarkCounter, SOON, World};
 use swimlet_rig::eventually;
 
 use crate::ask::as_admin;
@@ -14,7 +14,7 @@ const DEADLINE: Duration = Duration::from_mins(3);
 
 /// The kubelet may not use the Node of its new name, but still reviews the proof check's token.
 pub(crate) async fn changed_host_name(world: World) -> World {
-    let (ledger, node) = (Ledger::open(&world), world.victim(0));
+    let (marks, node) = (MarkCounter::start(&world), world.victim(0));
     let name = node.name();
     assert_eq!(finding(&world).await.unwrap(), None);
     let series = format!("swimlet_heartbeat_overdue_seconds{{overdue_node=\"{name}\"}}");
@@ -44,7 +44,7 @@ pub(crate) async fn changed_host_name(world: World) -> World {
         reason.contains(&format!("1 Ready node whose checks pass: {name}.")),
         "{reason}"
     );
-    assert_eq!(world.ready(name).await.unwrap().status, "True");
+    assert_eq!(world.ready_condition(name).await.unwrap().status, "True");
 
     node.restart_kubelet().unwrap();
     eventually(SOON, "both to clear", async || {
@@ -53,7 +53,7 @@ pub(crate) async fn changed_host_name(world: World) -> World {
     })
     .await
     .unwrap();
-    ledger.check(&world, &[]);
+    marks.assert_at_most(&world, &[]);
     world
 }
 

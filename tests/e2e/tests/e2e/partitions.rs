@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use swimlet_e2e::{Ledger, NAMESPACE, SOON, World};
+use swimlet_e2e::{MarkCounter, NAMESPACE, SOON, World};
 use swimlet_rig::{Node, eventually};
 
 const MESH_PORT: u16 = 10_270;
@@ -13,7 +13,7 @@ const CUT: Duration = Duration::from_secs(25);
 /// Scenarios 17 and 18: the leader and one more node of nine are cut off from the others,
 /// and all of them reach the API server.
 pub(crate) async fn split(world: World) -> World {
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
     let leader = world.leader().await;
     let small = [leader.clone(), world.victim(0)];
     let is_small = |node: &&Node| small.iter().any(|other| other.name() == node.name());
@@ -24,7 +24,7 @@ pub(crate) async fn split(world: World) -> World {
         .map(|node| node.address())
         .collect();
     for node in &small {
-        node.cut_from(&large).unwrap();
+        node.block_peers(&large).unwrap();
     }
     eventually(SOON, "the large side to lead", async || {
         Ok((world.leader().await.name() != leader.name()).then_some(()))
@@ -32,71 +32,71 @@ pub(crate) async fn split(world: World) -> World {
     .await
     .unwrap();
     // The large side cannot reach them, but their kubelets answer heartbeat requests.
-    ledger.holds(&world, CUT, &[]).await;
+    marks.assert_at_most_for(&world, CUT, &[]).await;
     for node in &small {
-        node.heal().unwrap();
+        node.clear_firewall().unwrap();
     }
-    world.settled().await;
-    ledger.check(&world, &[]);
+    world.wait_healthy().await;
+    marks.assert_at_most(&world, &[]);
     world
 }
 
 /// Scenario 20: a bad firewall rule takes most agents out of the mesh at once.
 pub(crate) async fn firewall(world: World) -> World {
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
     let shut = &world.nodes[3..];
     for node in shut {
         node.block_udp(MESH_PORT).unwrap();
     }
     let brake = "swimlet_brake_engaged{brake=\"minority\"}";
     eventually(SOON, "the brake", async || {
-        Ok((world.sum(brake).await >= 1.0).then_some(()))
+        Ok((world.metric_sum(brake).await >= 1.0).then_some(()))
     })
     .await
     .unwrap();
-    ledger.holds(&world, CUT, &[]).await;
+    marks.assert_at_most_for(&world, CUT, &[]).await;
     for node in shut {
-        node.heal().unwrap();
+        node.clear_firewall().unwrap();
     }
-    world.settled().await;
-    ledger.check(&world, &[]);
+    world.wait_healthy().await;
+    marks.assert_at_most(&world, &[]);
     world
 }
 
 /// Scenarios 7 and 36: the mesh port of one node is closed, and the kubelet's port of another.
 pub(crate) async fn one_port_each(world: World) -> World {
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
     let (without_mesh, without_kubelet) = (world.victim(0), world.victim(1));
     without_mesh.block_udp(MESH_PORT).unwrap();
     without_kubelet.block_tcp(Node::KUBELET_PORT).unwrap();
     let missing = "swimlet_nodes{verdict=\"AgentMissing\"}";
     eventually(SOON, "the agent to be missed", async || {
-        Ok((world.sum(missing).await >= 1.0).then_some(()))
+        Ok((world.metric_sum(missing).await >= 1.0).then_some(()))
     })
     .await
     .unwrap();
-    ledger.holds(&world, CUT, &[]).await;
-    without_mesh.heal().unwrap();
-    without_kubelet.heal().unwrap();
-    world.settled().await;
-    ledger.check(&world, &[]);
+    marks.assert_at_most_for(&world, CUT, &[]).await;
+    without_mesh.clear_firewall().unwrap();
+    without_kubelet.clear_firewall().unwrap();
+    world.wait_healthy().await;
+    marks.assert_at_most(&world, &[]);
     world
 }
 
 /// Scenario 33: all agents leave, as in an uninstall.
 pub(crate) async fn uninstalled(world: World) -> World {
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
     let delete = ["-n", NAMESPACE, "delete", "daemonset", "swimlet-agent"];
     world.kubectl(&delete).await;
     let brake = "swimlet_brake_engaged{brake=\"covered-by-none\"}";
     eventually(SOON, "the brake", async || {
-        Ok((world.sum(brake).await >= 1.0).then_some(()))
+        Ok((world.metric_sum(brake).await >= 1.0).then_some(()))
     })
     .await
     .unwrap();
-    ledger.holds(&world, CUT, &[]).await;
+    marks.assert_at_most_for(&world, CUT, &[]).await;
     crate::chart::upgrade(&world, serde_json::json!({}), &[]).await;
-    world.settled().await;
-    ledger.check(&world, &[]);
+    world.wait_healthy().await;
+    marks.assert_at_most(&world, &[]);
     world
 }

@@ -11,12 +11,12 @@ use swimlet_rig::eventually;
 pub(crate) async fn paused(world: World) -> World {
     let victims = [world.victim(0), world.victim(1)];
     let [first, second] = &victims;
-    world.serve(&victims).await;
+    world.deploy_web_servers(&victims).await;
     annotate_lease(&world, "swimlet.dev/pause=a drill").await;
     let lease = "swimlet-aggregator";
     world.wait_event("Lease", lease, "WritesPaused").await;
     for node in &victims {
-        world.kill(node);
+        world.cut_power(node);
         report_not_ready(&world, node.name()).await;
     }
     for node in &victims {
@@ -24,7 +24,7 @@ pub(crate) async fn paused(world: World) -> World {
         assert_eq!(ready.reason.as_deref(), Some("NodeStatusUnknown"));
     }
     wait_pending(&world, 2).await;
-    assert_eq!(world.serving().await.unwrap().len(), 2);
+    assert_eq!(world.nodes_with_ready_endpoints().await.unwrap().len(), 2);
     let (_, page) = swimlet(&world, &["doctor"]).await;
     assert!(page.contains("2 nodes marked, pods pending"), "{page}");
 
@@ -32,14 +32,14 @@ pub(crate) async fn paused(world: World) -> World {
     assert!(success, "{page}");
     world.wait_endpoint(first, false).await;
     wait_pending(&world, 1).await;
-    assert!(world.pod_is_ready(second).await.unwrap());
-    let writes = world.writes();
+    assert!(world.is_web_pod_ready(second).await.unwrap());
+    let writes = world.node_and_pod_writes();
     assert!(writes.is_empty(), "written during a pause: {writes:?}");
 
     annotate_lease(&world, "swimlet.dev/pause-").await;
     world.wait_endpoint(second, false).await;
     wait_pending(&world, 0).await;
-    assert_eq!(world.writes_to(second.name()), 0);
+    assert_eq!(world.status_writes_to(second.name()), 0);
     world
 }
 
@@ -62,7 +62,7 @@ async fn report_not_ready(world: &World, name: &str) {
 
 async fn wait_pending(world: &World, nodes: u8) {
     eventually(SOON, &format!("{nodes} pending nodes"), async || {
-        let gauge = world.sum("swimlet_pods_pending_nodes").await;
+        let gauge = world.metric_sum("swimlet_pods_pending_nodes").await;
         Ok(((gauge - f64::from(nodes)).abs() < 0.5).then_some(()))
     })
     .await

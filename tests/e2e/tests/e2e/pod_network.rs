@@ -8,7 +8,7 @@ use anyhow::ensure;
 use serde_json::{Value, json};
 use swimlet_e2e::connections::cleaner_flags;
 use swimlet_e2e::{Mode, NAMESPACE, Setup, World};
-use swimlet_rig::{Node, eventually, holds};
+use swimlet_rig::{Node, consistently, eventually};
 use tokio::time::{Instant, sleep};
 
 const CONDITION: &str = "PodNetworkUnhealthy";
@@ -40,14 +40,14 @@ pub(crate) async fn never_worked(world: World) -> World {
     })
     .await
     .unwrap();
-    node.heal().unwrap();
+    node.clear_firewall().unwrap();
     wait_condition(&world, &node, "False", "Healthy").await;
     world
 }
 
 pub(crate) async fn forwarding_off(world: World) -> World {
     let node = world.victim(1);
-    let before = world.writes().len();
+    let before = world.node_and_pod_writes().len();
     forwarding(&node, false);
     wait_condition(&world, &node, "True", "Unreachable").await;
     world.wait_event("Node", node.name(), CONDITION).await;
@@ -60,21 +60,24 @@ pub(crate) async fn forwarding_off(world: World) -> World {
     forwarding(&node, true);
     wait_condition(&world, &node, "False", "Healthy").await;
     // The two patches of the condition are all that swimlet wrote.
-    assert_eq!(world.writes().len() - before, 2);
-    assert_eq!(world.writes_to(node.name()), 2);
-    assert_eq!(world.ready(node.name()).await.unwrap().status, "True");
+    assert_eq!(world.node_and_pod_writes().len() - before, 2);
+    assert_eq!(world.status_writes_to(node.name()), 2);
+    assert_eq!(
+        world.ready_condition(node.name()).await.unwrap().status,
+        "True"
+    );
     world
 }
 
 pub(crate) async fn missing_route(world: World) -> World {
     let (from, to) = (world.victim(2), world.victim(1));
-    let before = world.writes().len();
+    let before = world.node_and_pod_writes().len();
     let route = format!("{} via {}", pod_subnet(to.address()), to.address());
     run(&from, &format!("ip route delete {route}"));
     wait_only(&world, "NoDirectPath", &[&from, &to]).await;
     run(&from, &format!("ip route add {route}"));
     wait_findings(&world, &json!([])).await;
-    assert_eq!(world.writes().len(), before);
+    assert_eq!(world.node_and_pod_writes().len(), before);
     world
 }
 
@@ -83,7 +86,7 @@ pub(crate) async fn mtu_black_hole(world: World) -> World {
     drop_forwarded(&node, "meta length > 1400 ");
     wait_condition(&world, &node, "True", "MtuBlackHole").await;
     wait_only(&world, "MtuBlackHole", &[&node]).await;
-    node.heal().unwrap();
+    node.clear_firewall().unwrap();
     wait_condition(&world, &node, "False", "Healthy").await;
     world
 }
@@ -92,9 +95,9 @@ pub(crate) async fn mtu_black_hole(world: World) -> World {
 pub(crate) async fn no_finding(world: World) -> World {
     churn(&world, Duration::ZERO).await;
     let dead = world.victim(0);
-    world.kill(&dead);
-    world.wait_unreachable(dead.name()).await;
-    holds(Duration::from_secs(25), "no finding", async || {
+    world.cut_power(&dead);
+    world.wait_marked(dead.name()).await;
+    consistently(Duration::from_secs(25), "no finding", async || {
         Ok(pod_network(&world).await?["findings"] == json!([]))
     })
     .await
@@ -112,7 +115,7 @@ pub(crate) async fn no_finding(world: World) -> World {
             .iter()
             .any(|it| it.type_ == CONDITION && it.status == "True")
     );
-    world.revive(&dead).await;
+    world.power_on_and_rejoin(&dead).await;
     world
 }
 
@@ -146,7 +149,10 @@ async fn churn(world: &World, duration: Duration) {
             break;
         }
     }
-    world.nodes.iter().for_each(|node| node.heal().unwrap());
+    world
+        .nodes
+        .iter()
+        .for_each(|node| node.clear_firewall().unwrap());
     assert_eq!(raised().await, before);
 }
 

@@ -1,7 +1,7 @@
 //! `NodeLivenessPolicy` objects override the installation's mode for a pool.
 
 use serde_json::{Value, json};
-use swimlet_e2e::{Ledger, SOON, World};
+use swimlet_e2e::{MarkCounter, SOON, World};
 use swimlet_rig::eventually;
 
 /// swimlet is installed in observe mode. One policy enforces on two nodes, and another observes one
@@ -16,21 +16,21 @@ pub(crate) async fn pools(world: World) -> World {
     assert_eq!(condition["status"], "True", "{status}");
     assert!(condition["message"].to_string().contains("by: one."));
 
-    let ledger = Ledger::open(&world);
-    world.kill(&enforced);
-    world.wait_unreachable(enforced.name()).await;
+    let marks = MarkCounter::start(&world);
+    world.cut_power(&enforced);
+    world.wait_marked(enforced.name()).await;
     wait_status(&world, "both", "markedNodes", 1).await;
-    world.revive(&enforced).await;
-    world.kill(&shared);
+    world.power_on_and_rejoin(&enforced).await;
+    world.cut_power(&shared);
     world
         .wait_event("Node", shared.name(), "WouldSetReadyUnknown")
         .await;
-    ledger.check(&world, &[(enforced.name(), 1)]);
+    marks.assert_at_most(&world, &[(enforced.name(), 1)]);
 
     // Without the overlap, the open case is enforced too.
     let delete = ["delete", "nodelivenesspolicy", "one"];
     world.kubectl(&delete).await;
-    world.wait_unreachable(shared.name()).await;
+    world.wait_marked(shared.name()).await;
     wait_status(&world, "both", "overlappingNodes", 0).await;
     world
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::NodeCondition;
 use kube::ResourceExt;
 use serde_json::{Value, json};
-use swimlet_e2e::{Ledger, NAMESPACE, SOON, World};
+use swimlet_e2e::{MarkCounter, NAMESPACE, SOON, World};
 use swimlet_protocol::Role;
 use swimlet_rig::{Node, Signal, User, eventually, http_get, kubectl_command, metric};
 use tokio::time::{Instant, sleep};
@@ -53,10 +53,10 @@ pub(crate) async fn leaders_metric(world: &World, series: &str) -> anyhow::Resul
 
 /// The kubelet loses its load balancer, while the agent still reaches the API server and its peers.
 pub(crate) async fn kubelet_loses_the_api_server(world: World) -> World {
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
     let node = world.victim(2);
     let began = Instant::now();
-    node.cut_root_from(world.control_plane.address()).unwrap();
+    node.block_root_from(world.control_plane.address()).unwrap();
     let ready = marked(&world, &node, began, "its kubelet lost the API server").await;
     assert_eq!(ready.reason.as_deref(), Some("NodeCutOffFromApiServer"));
     let metrics = http_get((node.address(), 10_272).into(), "/metrics").await;
@@ -66,16 +66,16 @@ pub(crate) async fn kubelet_loses_the_api_server(world: World) -> World {
         metric(&metrics, &series).unwrap() > 0.0
     });
     assert_eq!(passing, [true, true, false], "only the proof check fails");
-    node.heal().unwrap();
-    world.settled().await;
+    node.clear_firewall().unwrap();
+    world.wait_healthy().await;
     all_pass(&world).await;
-    ledger.check(&world, &[(node.name(), 1)]);
+    marks.assert_at_most(&world, &[(node.name(), 1)]);
     world
 }
 
 /// The kubelet hangs, and the agent runs for 1 s in 20, which is enough to refute each suspicion.
 pub(crate) async fn host_thrashes(world: World) -> World {
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
     let node = world.victim(0);
     let began = Instant::now();
     node.kubelet().freeze().unwrap();
@@ -90,16 +90,16 @@ pub(crate) async fn host_thrashes(world: World) -> World {
     during(thrash, marked(&world, &node, began, "it began to thrash")).await;
     world.signal(Role::Agent, &node, Signal::CONT);
     node.kubelet().thaw().unwrap();
-    world.settled().await;
+    world.wait_healthy().await;
     all_pass(&world).await;
-    ledger.check(&world, &[(node.name(), 1)]);
+    marks.assert_at_most(&world, &[(node.name(), 1)]);
     world
 }
 
 /// The agent pod stays blocked for the next scenario.
 pub(crate) async fn slow_start_after_a_reboot(world: World) -> World {
     let node = world.victim(0);
-    world.kill(&node);
+    world.cut_power(&node);
     assert_eq!(boot_with_blocked_pod(&world, &node).await, "Unknown");
     world
 }
@@ -111,7 +111,7 @@ pub(crate) async fn slow_start_after_a_clean_reboot(world: World) -> World {
     world.signal(Role::Agent, &node, Signal::TERM);
     // The rest of the shutdown.
     sleep(Duration::from_secs(10)).await;
-    world.kill(&node);
+    world.cut_power(&node);
     assert_eq!(boot_with_blocked_pod(&world, &node).await, "Completed");
     world
 }
@@ -128,8 +128,10 @@ async fn boot_with_blocked_pod(world: &World, node: &Node) -> String {
     time_to_mark(world, node, power_off, "it lost power").await;
     node.power_on().unwrap();
     world.wait_ready(node.name(), "True", None).await;
-    let ledger = Ledger::open(world);
-    ledger.holds(world, Duration::from_secs(100), &[]).await;
+    let marks = MarkCounter::start(world);
+    marks
+        .assert_at_most_for(world, Duration::from_secs(100), &[])
+        .await;
     let status = world.pod(Role::Agent, node).await.unwrap().status.unwrap();
     assert_eq!(status.phase.as_deref(), Some("Running"));
     let state = status.container_statuses.unwrap().remove(0).state.unwrap();
@@ -142,7 +144,7 @@ pub(crate) async fn crash_during_a_slow_start(world: World) -> World {
     let status = world.pod(Role::Agent, &node).await.unwrap().status.unwrap();
     let started = status.container_statuses.unwrap()[0].started;
     assert_eq!(started, Some(false), "run the whole stage");
-    world.kill(&node);
+    world.cut_power(&node);
     time_to_mark(&world, &node, Instant::now(), "it lost power again").await;
     world
 }
@@ -150,24 +152,24 @@ pub(crate) async fn crash_during_a_slow_start(world: World) -> World {
 /// A roll-out deletes the agent pod of a kubelet that has lost the API server, so the pod stays
 /// Terminating. Only a request can find this failure.
 pub(crate) async fn roll_out_meets_a_failed_kubelet(world: World) -> World {
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
     let node = world.victim(0);
     let pod = world.pod(Role::Agent, &node).await.unwrap().name_any();
     let began = Instant::now();
-    node.cut_root_from(world.control_plane.address()).unwrap();
+    node.block_root_from(world.control_plane.address()).unwrap();
     world
         .kubectl(&["-n", NAMESPACE, "delete", "pod", &pod, "--wait=false"])
         .await;
     marked(&world, &node, began, "its agent pod was deleted unseen").await;
-    node.heal().unwrap();
+    node.clear_firewall().unwrap();
     eventually(2 * SOON, "a new agent pod", async || {
         Ok((world.pod(Role::Agent, &node).await?.name_any() != pod).then_some(()))
     })
     .await
     .unwrap();
-    world.settled().await;
+    world.wait_healthy().await;
     all_pass(&world).await;
-    ledger.check(&world, &[(node.name(), 1)]);
+    marks.assert_at_most(&world, &[(node.name(), 1)]);
     world
 }
 
@@ -175,7 +177,7 @@ pub(crate) async fn roll_out_meets_a_failed_kubelet(world: World) -> World {
 /// its timeout, so every heartbeat request is late.
 pub(crate) async fn shutdown_behind_a_webhook(world: World) -> World {
     const WEBHOOK: &str = "validatingwebhookconfiguration/on-one-node";
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
     let node = world.victim(0);
     let webhook = json!({
         "name": "on-one-node.swimlet.test", "failurePolicy": "Ignore", "timeoutSeconds": 10,
@@ -190,19 +192,19 @@ pub(crate) async fn shutdown_behind_a_webhook(world: World) -> World {
     node.shut_down().await.unwrap();
     time_to_mark(&world, &node, Instant::now(), "a shutdown behind a webhook").await;
     world.kubectl(&["delete", WEBHOOK]).await;
-    world.revive(&node).await;
+    world.power_on_and_rejoin(&node).await;
     all_pass(&world).await;
-    ledger.check(&world, &[(node.name(), 1)]);
+    marks.assert_at_most(&world, &[(node.name(), 1)]);
     world
 }
 
 /// Waits for swimlet to mark a host that still answers, which it must not do sooner than
 /// Kubernetes would.
 async fn marked(world: &World, node: &Node, began: Instant, after: &str) -> NodeCondition {
-    let before = world.writes_to(node.name());
+    let before = world.status_writes_to(node.name());
     let (ready, took) = time_to_mark(world, node, began, after).await;
     assert!(took >= Duration::from_secs(50), "{ready:?} after {took:?}");
-    assert_eq!(world.writes_to(node.name()), before + 1);
+    assert_eq!(world.status_writes_to(node.name()), before + 1);
     ready
 }
 
@@ -214,7 +216,7 @@ pub(crate) async fn time_to_mark(
     after: &str,
 ) -> (NodeCondition, Duration) {
     let ready = eventually(2 * SOON, "the node to be marked", async || {
-        let ready = world.ready(node.name()).await?;
+        let ready = world.ready_condition(node.name()).await?;
         Ok((ready.status == "Unknown").then_some(ready))
     });
     let (ready, took) = (ready.await.unwrap(), began.elapsed());
@@ -224,42 +226,44 @@ pub(crate) async fn time_to_mark(
 
 /// Reviews and echoes share the priority level `system`, so they fail together.
 pub(crate) async fn priority_level_is_saturated(world: World) -> World {
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
     deny_requests(&world).await;
     // With no shares, the level runs one request at a time and rejects the others.
     limit_system_level(&world, Some(0)).await;
     let occupied = occupy_priority_level(&world, "slow-client");
-    during(occupied, marks_nothing(&world, &ledger)).await;
+    during(occupied, marks_nothing(&world, &marks)).await;
     limit_system_level(&world, None).await;
     all_pass(&world).await;
-    ledger.holds(&world, Duration::from_secs(20), &[]).await;
+    marks
+        .assert_at_most_for(&world, Duration::from_secs(20), &[])
+        .await;
     world
 }
 
 /// The API server rejects the tokens of a deleted ServiceAccount.
 pub(crate) async fn service_account_is_deleted(world: World) -> World {
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
     deny_requests(&world).await;
     world
         .kubectl(&["-n", NAMESPACE, "delete", "serviceaccount", "swimlet-agent"])
         .await;
-    marks_nothing(&world, &ledger).await;
+    marks_nothing(&world, &marks).await;
     world
         .kubectl(&["-n", NAMESPACE, "create", "serviceaccount", "swimlet-agent"])
         .await;
     world
         .kubectl(&["-n", NAMESPACE, "delete", "pods", AGENTS])
         .await;
-    world.settled().await;
+    world.wait_healthy().await;
     all_pass(&world).await;
-    ledger.check(&world, &[]);
+    marks.assert_at_most(&world, &[]);
     world
 }
 
 /// The agents keep tokens that the API server can no longer verify. The kubelet answers 401, as it
 /// does to an expired token, which no pod can get in less than 10 minutes. The cluster stays broken.
 pub(crate) async fn signing_key_is_replaced(mut world: World) -> World {
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
     deny_requests(&world).await;
     let control_plane = &world.control_plane;
     control_plane.replace_service_account_key().await.unwrap();
@@ -269,20 +273,20 @@ pub(crate) async fn signing_key_is_replaced(mut world: World) -> World {
     let delete = format!("-n {NAMESPACE} delete pods {aggregators} --wait=false");
     world.kubectl(&["cordon", world.victim(0).name()]).await;
     world.kubectl(&delete).await;
-    marks_nothing(&world, &ledger).await;
+    marks_nothing(&world, &marks).await;
     world
 }
 
 /// Waits until the leader has no proof from any node. No node may be marked then: first while
 /// heartbeat requests are denied, and then while they are allowed.
-async fn marks_nothing(world: &World, ledger: &Ledger) {
+async fn marks_nothing(world: &World, marks: &MarkCounter) {
     let requests = |allowed: bool| {
         let requests = world.heartbeat_requests().into_iter();
         requests.filter(|it| (it.code == 200) == allowed).count()
     };
     let (allowed, denied) = (requests(true), requests(false));
     all_are(world, "failing").await;
-    ledger.holds(world, WITHOUT_PROOF, &[]).await;
+    marks.assert_at_most_for(world, WITHOUT_PROOF, &[]).await;
     assert!(requests(false) > denied, "no request was denied");
     eventually(SOON, "the leader to report a shared cause", async || {
         let affected = leaders_metric(world, "swimlet_shared_cause_nodes").await?;
@@ -291,7 +295,7 @@ async fn marks_nothing(world: &World, ledger: &Ledger) {
     .await
     .unwrap();
     allow_requests(world).await;
-    ledger.holds(world, WITHOUT_PROOF, &[]).await;
+    marks.assert_at_most_for(world, WITHOUT_PROOF, &[]).await;
     assert!(requests(true) > allowed, "no request was allowed");
 }
 

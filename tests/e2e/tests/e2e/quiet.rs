@@ -17,7 +17,7 @@ const WELL_BEYOND_A_DETECTION: Duration = Duration::from_secs(20);
 pub(crate) async fn steady_state(world: World) -> World {
     let began = Timestamp::now();
     let heartbeat_requests = world.heartbeat_requests().len();
-    world.nothing_is_written(WATCHED).await;
+    world.assert_no_writes_for(WATCHED).await;
     assert_eq!(world.heartbeat_requests().len(), heartbeat_requests);
     let watched = began..began + WATCHED;
     let recent = world
@@ -91,21 +91,24 @@ pub(crate) async fn unprivileged(world: World) -> World {
 /// Scenario 13: an agent restarts gracefully, then is killed and stays down. Its node stays healthy.
 pub(crate) async fn agent_restart(world: World) -> World {
     let node = world.victim(0);
-    let before = world.writes().len();
+    let before = world.node_and_pod_writes().len();
     assert_eq!(world.stop_member(Role::Agent, &node).await, 0, "exit code");
     world.start_member(Role::Agent, &node).await;
-    world.settled().await;
+    world.wait_healthy().await;
 
     world.crash_member(Role::Agent, &node).await;
-    world.nothing_is_written(WELL_BEYOND_A_DETECTION).await;
-    assert_eq!(world.ready(node.name()).await.unwrap().status, "True");
+    world.assert_no_writes_for(WELL_BEYOND_A_DETECTION).await;
+    assert_eq!(
+        world.ready_condition(node.name()).await.unwrap().status,
+        "True"
+    );
     assert!(
         world.pid(Role::Agent, &node).is_err(),
         "the agent came back"
     );
     world.start_member(Role::Agent, &node).await;
-    world.settled().await;
-    assert_eq!(world.writes().len(), before);
+    world.wait_healthy().await;
+    assert_eq!(world.node_and_pod_writes().len(), before);
     world
 }
 
@@ -113,12 +116,12 @@ pub(crate) async fn agent_restart(world: World) -> World {
 /// that it is alive.
 pub(crate) async fn both_restart(world: World) -> World {
     let node = world.victim(1);
-    let before = world.writes().len();
+    let before = world.node_and_pod_writes().len();
     node.kubelet().kill().unwrap();
     world.signal(Role::Agent, &node, Signal::KILL);
-    world.nothing_is_written(WELL_BEYOND_A_DETECTION).await;
+    world.assert_no_writes_for(WELL_BEYOND_A_DETECTION).await;
     node.restart_kubelet().unwrap();
-    world.settled().await;
-    assert_eq!(world.writes().len(), before);
+    world.wait_healthy().await;
+    assert_eq!(world.node_and_pod_writes().len(), before);
     world
 }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use swimlet_e2e::{Ledger, Mode, Release, Setup, World};
+use swimlet_e2e::{MarkCounter, Mode, Release, Setup, World};
 use swimlet_protocol::Role;
 use swimlet_rig::{AuditEvent, Node, NodeSpec, eventually};
 use tokio::time::Instant;
@@ -29,9 +29,9 @@ pub(crate) async fn relaxed(world: World) -> World {
     // This node fails alone, because several failures at once would count as a shared cause.
     cut_off_from_the_api_server(&world, &last).await;
 
-    let ledger = Ledger::open(&world);
-    world.kill(&victim);
-    world.wait_unreachable(victim.name()).await;
+    let marks = MarkCounter::start(&world);
+    world.cut_power(&victim);
+    world.wait_marked(victim.name()).await;
     let began = Instant::now();
     without_kubelet.kubelet().kill().unwrap();
     // Its renewal interval is known after three live reads, one renewal apart.
@@ -46,9 +46,9 @@ pub(crate) async fn relaxed(world: World) -> World {
     })
     .await
     .unwrap();
-    world.kill(&alone);
+    world.cut_power(&alone);
     let ready = eventually(GIVEN_UP, "the silent node to be written", async || {
-        let ready = world.ready("virtual").await?;
+        let ready = world.ready_condition("virtual").await?;
         Ok((ready.status == "Unknown").then_some(ready))
     });
     let ready = ready.await.unwrap();
@@ -59,15 +59,15 @@ pub(crate) async fn relaxed(world: World) -> World {
     );
     written_in_its_time(&world, &without_kubelet, began, "KubeletUnresponsive").await;
     let once = [victim.name(), without_kubelet.name(), "virtual"];
-    ledger.check(&world, &once.map(|name| (name, 1)));
+    marks.assert_at_most(&world, &once.map(|name| (name, 1)));
     renewals_are_slower(&world, world.nodes[0].name(), "virtual");
 
-    for place in world.places() {
-        world.crash_member(Role::Aggregator, place).await;
+    for host in world.aggregator_nodes() {
+        world.crash_member(Role::Aggregator, host).await;
     }
-    world.kill(&last);
+    world.cut_power(&last);
     let ready = eventually(GIVEN_UP, "the in-tree controller to notice", async || {
-        let ready = world.ready(last.name()).await?;
+        let ready = world.ready_condition(last.name()).await?;
         Ok((ready.status == "Unknown").then_some(ready))
     });
     let reason = ready.await.unwrap().reason;
@@ -80,7 +80,7 @@ pub(crate) async fn relaxed(world: World) -> World {
 async fn written_in_its_time(world: &World, node: &Node, began: Instant, reason: &str) {
     const IN_TREE: Duration = Duration::from_secs(50);
     let ready = eventually(GIVEN_UP, reason, async || {
-        let ready = world.ready(node.name()).await?;
+        let ready = world.ready_condition(node.name()).await?;
         Ok((ready.status == "Unknown").then_some(ready))
     });
     let found = ready.await.unwrap().reason;
@@ -93,9 +93,9 @@ async fn written_in_its_time(world: &World, node: &Node, began: Instant, reason:
 async fn cut_off_from_the_api_server(world: &World, node: &Node) {
     let began = Instant::now();
     let control_plane = world.control_plane.host().address();
-    node.cut_from(&[control_plane]).unwrap();
+    node.block_peers(&[control_plane]).unwrap();
     written_in_its_time(world, node, began, "NodeCutOffFromApiServer").await;
-    node.heal().unwrap();
+    node.clear_firewall().unwrap();
     world.wait_ready(node.name(), "True", None).await;
 }
 
@@ -117,7 +117,7 @@ pub(crate) async fn unsafe_leases(world: World) -> World {
     let event = world.wait_event("Lease", "swimlet-aggregator", "UnsafeLeases");
     let note = event.await.note.unwrap_or_default();
     assert!(note.contains("--node-monitor-grace-period"), "{note}");
-    let writes = world.writes();
+    let writes = world.node_and_pod_writes();
     assert!(writes.is_empty(), "swimlet wrote: {writes:?}");
     world
 }
@@ -125,7 +125,7 @@ pub(crate) async fn unsafe_leases(world: World) -> World {
 /// Waits until all three aggregators show 1.
 async fn wait_metric(world: &World, metric: &str) {
     eventually(GIVEN_UP, metric, async || {
-        Ok(world.all_show(metric).await?.then_some(()))
+        Ok(world.all_aggregators_report(metric).await?.then_some(()))
     })
     .await
     .unwrap();

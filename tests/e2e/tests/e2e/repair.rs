@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use swimlet_e2e::fencing::{self, Bmcs, Workload, is_tainted, wait_fence};
 use swimlet_e2e::{Mode, NAMESPACE, SOON, Setup, World};
 use swimlet_policy::Phase;
-use swimlet_rig::{Node, User, eventually, holds, metric};
+use swimlet_rig::{Node, User, consistently, eventually, metric};
 use tokio::time::{Instant, sleep_until};
 
 /// The conditions' duration and the power-off delay of [`policy`].
@@ -63,17 +63,17 @@ pub(crate) async fn hung_runtime(world: World) -> World {
 
 async fn power_cycle(world: World, host: &str, fault: fn(&Node), ready: &str) -> World {
     let bmcs = world.start_bmcs(host).await;
-    bmcs.serve(world.workers(), async {
+    bmcs.control_power_during(world.workers(), async {
         world.set_policy(&policy(&world, &bmcs)).await;
         let (db, node) = (Workload::named(&world, "db"), database_node(&world).await);
         let (boot, began) = (boot_id(&world, &node).await, Instant::now());
         fault(&node);
         // A kubelet waits two minutes for each call to its runtime.
-        let matches = async || Ok((world.ready(node.name()).await?.status == ready).then_some(()));
+        let matches = async || Ok((world.ready_condition(node.name()).await?.status == ready).then_some(()));
         let matched = eventually(6 * SOON, "the node to match", matches).await;
         let matched = matched.map(|()| Instant::now()).unwrap();
         let stays_on = async || Ok(bmcs.is_on(node.name()));
-        let kept = holds(WAIT - Duration::from_secs(5), "the power to stay", stays_on);
+        let kept = consistently(WAIT - Duration::from_secs(5), "the power to stay", stays_on);
         kept.await.unwrap();
 
         db.wait_ready(Some(&node)).await;
@@ -82,10 +82,10 @@ async fn power_cycle(world: World, host: &str, fault: fn(&Node), ready: &str) ->
             (matched - began).as_secs_f64(),
             matched.elapsed().as_secs_f64() - WAIT.as_secs_f64(),
         );
-        let status = world.wait_returned(&node).await;
+        let status = world.wait_fence_completed(&node).await;
         assert_eq!(status.repair.unwrap().condition, format!("Ready={ready}"));
         assert_ne!(boot_id(&world, &node).await, boot);
-        world.settled().await;
+        world.wait_healthy().await;
         let gap = db.handover().unwrap().as_secs_f64();
         eprintln!("no pod wrote for {gap:.1} s");
     })
@@ -113,12 +113,14 @@ async fn blocked_repairs(world: &World, count: usize) {
 
 async fn stay_on(bmcs: &Bmcs, nodes: &[Node], time: Duration) {
     let are_on = async || Ok(nodes.iter().all(|node| bmcs.is_on(node.name())));
-    holds(time, "the power to stay", are_on).await.unwrap();
+    consistently(time, "the power to stay", are_on)
+        .await
+        .unwrap();
 }
 
 pub(crate) async fn all_at_once(world: World) -> World {
     let (bmcs, workers) = (world.start_bmcs("bmc-all").await, world.workers());
-    bmcs.serve(workers, async {
+    bmcs.control_power_during(workers, async {
         world.set_policy(&policy(&world, &bmcs)).await;
         let began = Instant::now();
         for node in workers {
@@ -143,7 +145,7 @@ pub(crate) async fn all_at_once(world: World) -> World {
             let status = wait_fence(&world.client, node.name(), Phase::Aborted, "").await;
             assert_eq!(status.start_times, []);
         }
-        world.settled().await;
+        world.wait_healthy().await;
     })
     .await;
     world
@@ -153,7 +155,7 @@ pub(crate) async fn all_at_once(world: World) -> World {
 pub(crate) async fn one_after_the_other(world: World) -> World {
     const STEP: Duration = Duration::from_secs(120);
     let (bmcs, workers) = (world.start_bmcs("bmc-roll-out").await, world.workers());
-    bmcs.serve(workers, async {
+    bmcs.control_power_during(workers, async {
         world.set_policy(&policy(&world, &bmcs)).await;
         let began = Instant::now();
         report_problem(&world, &workers[0], "True").await;
@@ -161,12 +163,12 @@ pub(crate) async fn one_after_the_other(world: World) -> World {
         eventually(2 * SOON, "the first cut", is_off).await.unwrap();
         eprintln!("the first node is off after {:.1?}", began.elapsed());
         // Until it is silent, the fencer would take this for a recovery.
-        world.wait_unreachable(workers[0].name()).await;
+        world.wait_marked(workers[0].name()).await;
         report_problem(&world, &workers[0], "False").await;
 
         sleep_until(began + STEP).await;
         report_problem(&world, &workers[1], "True").await;
-        let returned = world.wait_returned(&workers[0]);
+        let returned = world.wait_fence_completed(&workers[0]);
         tokio::join!(returned, stay_on(&bmcs, &workers[1..], STEP));
         report_problem(&world, &workers[0], "True").await;
         report_problem(&world, &workers[2], "True").await;
@@ -189,7 +191,7 @@ pub(crate) async fn one_after_the_other(world: World) -> World {
 /// A finalizer stands in for Karpenter, which removes it once the instance is gone.
 pub(crate) async fn deletion(world: World) -> World {
     let bmcs = world.start_bmcs("bmc-deletion").await;
-    bmcs.serve(world.workers(), async {
+    bmcs.control_power_during(world.workers(), async {
         world.helm_upgrade(&["--set=fencer.deleteNodes=true"]).await;
         let mut policy = policy(&world, &bmcs);
         policy["spec"]["fencing"]["deleteNodeAfterSeconds"] = json!(5);
@@ -221,7 +223,7 @@ pub(crate) async fn deletion(world: World) -> World {
             found.unwrap().len()
         };
         let once = async || Ok(deletions() == 1);
-        holds(MARGIN, "one deletion", once).await.unwrap();
+        consistently(MARGIN, "one deletion", once).await.unwrap();
 
         set_finalizers(Value::Null).await;
         bmcs.switch(&node, true);
@@ -232,7 +234,7 @@ pub(crate) async fn deletion(world: World) -> World {
             let now = world.node(node.name()).await?;
             Ok(now.metadata.uid == new && !is_tainted(&now) && deletions() == 1)
         };
-        holds(MARGIN, "the new Node to stay", untouched)
+        consistently(MARGIN, "the new Node to stay", untouched)
             .await
             .unwrap();
     })

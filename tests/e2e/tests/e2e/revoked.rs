@@ -19,23 +19,26 @@ const REFUSED: &str = "swimlet_transport_total{what=\"enrolments_refused\"}";
 pub(crate) async fn node_deleted_and_made_again(world: World) -> World {
     let node = world.victim(0);
     let name = node.name();
-    let before = world.writes().len();
-    let (closed, refused) = (world.sum(CLOSED).await, world.sum(REFUSED).await);
+    let before = world.node_and_pod_writes().len();
+    let (closed, refused) = (
+        world.metric_sum(CLOSED).await,
+        world.metric_sum(REFUSED).await,
+    );
     let nodes: Api<ApiNode> = Api::all(world.client.clone());
     let now = DeleteParams::default().grace_period(0);
     // A running kubelet would stop the agent a minute later, when the pod is garbage-collected.
     node.kubelet().kill().unwrap();
     nodes.delete(name, &now).await.unwrap();
     eventually(LATER, "the agent to be cut off, and refused", async || {
-        let is_cut_off = world.sum(CLOSED).await > closed;
-        let is_refused = world.sum(REFUSED).await > refused;
+        let is_cut_off = world.metric_sum(CLOSED).await > closed;
+        let is_refused = world.metric_sum(REFUSED).await > refused;
         Ok((is_cut_off && is_refused).then_some(()))
     })
     .await
     .unwrap();
     world.pid(Role::Agent, &node).unwrap();
 
-    let signed = world.sum(SIGNED).await;
+    let signed = world.metric_sum(SIGNED).await;
     // If PodGC has deleted the pod by now, its replacement would race the orphan for the ports.
     if world.pod(Role::Agent, &node).await.is_err() {
         world.signal(Role::Agent, &node, Signal::KILL);
@@ -43,11 +46,11 @@ pub(crate) async fn node_deleted_and_made_again(world: World) -> World {
     node.restart_kubelet().unwrap();
     world.wait_ready(name, "True", None).await;
     eventually(LATER, "the agent to have a new certificate", async || {
-        Ok((world.sum(SIGNED).await > signed).then_some(()))
+        Ok((world.metric_sum(SIGNED).await > signed).then_some(()))
     })
     .await
     .unwrap();
-    world.settled().await;
-    assert_eq!(world.writes().len(), before);
+    world.wait_healthy().await;
+    assert_eq!(world.node_and_pod_writes().len(), before);
     world
 }

@@ -20,10 +20,10 @@ const BACKUP_AGE: u64 = 2_000;
 /// Helm's revision 1 observes and revision 2 enforces. No aggregator can move to the fourth node.
 pub(crate) async fn cluster() -> World {
     let world = World::start(Setup::new(4, 1), Mode::Observe).await;
-    world.serve(&[world.victim(0)]).await;
+    world.deploy_web_servers(&[world.victim(0)]).await;
     world.kubectl("cordon node-4").await;
     upgrade(&world, json!({ "mode": "enforce" }), &[]).await;
-    world.settled().await;
+    world.wait_healthy().await;
     world
 }
 
@@ -39,13 +39,13 @@ pub(crate) async fn etcd_restored(mut world: World) -> World {
         .kubectl("annotate nodes,pods --all --all-namespaces example.test/aged=yes")
         .await;
     let lost_revision = world.control_plane.raise_etcd_revision(100).await.unwrap();
-    assert_eq!(world.sum(ROLLED_BACK).await as u8, 0);
+    assert_eq!(world.metric_sum(ROLLED_BACK).await as u8, 0);
     world.control_plane.restore_etcd().await.unwrap();
     world.reconnect().await;
     wait_metric(&world, ROLLED_BACK, 3).await;
     wait_output(&world, &["doctor"], "restart every kubelet").await;
 
-    world.settled().await;
+    world.wait_healthy().await;
     let standby = if world.leader().await.name() == "node-2" {
         2
     } else {
@@ -54,14 +54,14 @@ pub(crate) async fn etcd_restored(mut world: World) -> World {
     let (restarted, bumped) = (world.victim(0), world.nodes[standby].clone());
     for node in [&restarted, &bumped] {
         node.link_down().unwrap();
-        world.wait_unreachable(node.name()).await;
+        world.wait_marked(node.name()).await;
         node.link_up().unwrap();
         wait_output(&world, &["explain", node.name()], "Verdict Alive").await;
     }
     wait_output(&world, &["explain", bumped.name()], "Restart its kubelet").await;
     wait_output(&world, &["doctor"], "node-4. Restart the kubelet").await;
     wait_metric(&world, NOT_REVERTED, 2).await;
-    assert!(!world.pod_is_ready(&restarted).await.unwrap());
+    assert!(!world.is_web_pod_ready(&restarted).await.unwrap());
 
     annotate_lease(&world, "swimlet.dev/pause=restore").await;
     restarted.restart_kubelet().unwrap();
@@ -80,7 +80,7 @@ pub(crate) async fn etcd_restored(mut world: World) -> World {
     world.control_plane.restart_api_server().await.unwrap();
     world.reconnect().await;
     wait_metric(&world, ROLLED_BACK, 0).await;
-    world.settled().await;
+    world.wait_healthy().await;
     wait_metric(&world, NOT_REVERTED, 0).await;
     annotate_lease(&world, "swimlet.dev/pause-").await;
     world
@@ -91,7 +91,7 @@ pub(crate) async fn to_observe(world: World) -> World {
     world
         .kubectl("-n swimlet-system rollout status deployment/swimlet-aggregator")
         .await;
-    let (survivors, dead) = (&world.places()[..2], &world.places()[2]);
+    let (survivors, dead) = (&world.aggregator_nodes()[..2], &world.aggregator_nodes()[2]);
     let pids = || {
         Vec::from_iter(
             survivors
@@ -100,7 +100,7 @@ pub(crate) async fn to_observe(world: World) -> World {
         )
     };
     let before = pids();
-    world.kill(dead);
+    world.cut_power(dead);
     world.wait_ready(dead.name(), "Unknown", None).await;
     let two_left = "--for=jsonpath={.status.availableReplicas}=2 --timeout=55s";
     world
@@ -131,7 +131,7 @@ pub(crate) async fn to_observe(world: World) -> World {
     );
 
     // The README's installation sends heartbeat requests in observe mode too.
-    let writes = || world.writes().len();
+    let writes = || world.node_and_pod_writes().len();
     wait_output(&world, &["status"], "Mode observe").await;
     let (written, victim) = (writes(), world.victim(0));
     victim.link_down().unwrap();
@@ -157,7 +157,7 @@ pub(crate) async fn to_observe(world: World) -> World {
 
 async fn wait_metric(world: &World, series: &str, expected: u8) {
     eventually(2 * SOON, series, async || {
-        let sum = world.sum(series).await;
+        let sum = world.metric_sum(series).await;
         ensure!(sum as u8 == expected, "it is {sum}, not {expected}");
         Ok(Some(()))
     })

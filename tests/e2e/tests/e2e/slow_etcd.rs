@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::Result;
-use swimlet_e2e::{Ledger, World};
+use swimlet_e2e::{MarkCounter, World};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
@@ -25,10 +25,10 @@ pub(crate) async fn three_nodes_die(mut world: World) -> World {
     let victims = [0, 1, 2].map(|index| world.victim(index));
     for _ in 0..setting("SWIMLET_E2E_TRIALS", 1) {
         proof::all_pass(&world).await;
-        let ledger = Ledger::open(&world);
+        let marks = MarkCounter::start(&world);
         delay.send_replace(DELAY);
         let began = Instant::now();
-        victims.iter().for_each(|node| world.kill(node));
+        victims.iter().for_each(|node| world.cut_power(node));
         for node in &victims {
             let (ready, took) = time_to_mark(&world, node, began, "a crash with a slow etcd").await;
             assert!(took <= MARKED_WITHIN, "{ready:?} after {took:?}");
@@ -41,8 +41,8 @@ pub(crate) async fn three_nodes_die(mut world: World) -> World {
         assert!(took.unwrap().unsigned_abs() >= DELAY, "etcd was not slow");
         delay.send_replace(Duration::ZERO);
         victims.iter().for_each(|node| node.power_on().unwrap());
-        world.settled().await;
-        ledger.check(&world, &victims.each_ref().map(|node| (node.name(), 1)));
+        world.wait_healthy().await;
+        marks.assert_at_most(&world, &victims.each_ref().map(|node| (node.name(), 1)));
     }
     world
 }

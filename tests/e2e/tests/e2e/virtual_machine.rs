@@ -15,7 +15,7 @@ use kube::api::{Api, ListParams};
 use serde_json::{Value, json};
 use swimlet_e2e::connections::{CLOSED_SOCKETS, cleaner_metric};
 use swimlet_e2e::fencing::{self, Kind, Workload, wait_fence};
-use swimlet_e2e::{Ledger, SOON, Setup, World, is_ready};
+use swimlet_e2e::{MarkCounter, SOON, Setup, World, is_ready};
 use swimlet_policy::Phase;
 use swimlet_rig::{BUSYBOX_IMAGE, NodeSpec, VirtualMachine, eventually, http_get, metric};
 use tokio::time::{Instant, sleep};
@@ -71,7 +71,7 @@ async fn booted(world: &World) -> VirtualMachine {
     wait_pod(world, "swimlet-agent-").await;
     // With a worker's share of a busy machine, an emulated kubelet is too slow for a port check.
     guest.node().reserve_cpu().unwrap();
-    world.settled().await;
+    world.wait_healthy().await;
     guest
 }
 
@@ -121,7 +121,7 @@ async fn marked(world: &World, after: &str) -> Duration {
         4 * SOON,
         "the guest and its pods to be marked",
         async || {
-            let ready = world.ready(NAME).await?;
+            let ready = world.ready_condition(NAME).await?;
             ensure!(ready.status == "Unknown", "{ready:?}");
             let pods = ready_pods(world).await?;
             ensure!(pods.is_empty(), "{pods:?} are Ready");
@@ -154,24 +154,24 @@ async fn until_console(guest: &VirtualMachine, words: &str, fault: impl Future<O
 }
 
 pub(crate) async fn poweroff(world: World) -> World {
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
     let guest = booted(&world).await;
     shut_down(&world, &guest, "poweroff").await;
     guest.qemu().unwrap().wait(4 * SOON).await.unwrap();
     assert!(marked(&world, "it powered off").await <= BAR);
-    ledger.check(&world, &[(NAME, 1)]);
+    marks.assert_at_most(&world, &[(NAME, 1)]);
     world
 }
 
 /// The node is marked once, and not again while it boots.
 pub(crate) async fn reboot(world: World) -> World {
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
     let guest = booted(&world).await;
     let reboot = shut_down(&world, &guest, "reboot");
     until_console(&guest, "reboot: Restarting system", reboot).await;
     assert!(marked(&world, "its reset").await <= BAR);
     booted(&world).await;
-    ledger.check(&world, &[(NAME, 1)]);
+    marks.assert_at_most(&world, &[(NAME, 1)]);
     world
 }
 
@@ -207,7 +207,7 @@ pub(crate) async fn reboot_keeps_power(world: World) -> World {
 
 /// The power goes after the agent has left, while the kubelet still waits for another critical pod.
 pub(crate) async fn shutdown_cut_short(world: World) -> World {
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
     let guest = booted(&world).await;
     // As PID 1, `sleep` ignores SIGTERM.
     let critical = json!({"priorityClassName": "system-node-critical"});
@@ -221,16 +221,16 @@ pub(crate) async fn shutdown_cut_short(world: World) -> World {
         Ok(Some(()))
     });
     only_the_slow_pod.await.unwrap();
-    ledger.check(&world, &[]);
-    world.kill(guest.node());
+    marks.assert_at_most(&world, &[]);
+    world.cut_power(guest.node());
     assert!(marked(&world, "a power loss during its shutdown").await <= BAR);
-    ledger.check(&world, &[(NAME, 1)]);
+    marks.assert_at_most(&world, &[(NAME, 1)]);
     world
 }
 
 /// The kubelet has set `kernel.panic`, so the guest reboots by itself.
 pub(crate) async fn kernel_panic(world: World) -> World {
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
     let guest = booted(&world).await;
     let crash = async {
         guest
@@ -241,7 +241,7 @@ pub(crate) async fn kernel_panic(world: World) -> World {
     until_console(&guest, "Kernel panic", crash).await;
     assert!(marked(&world, "a kernel panic").await <= BAR);
     booted(&world).await;
-    ledger.check(&world, &[(NAME, 1)]);
+    marks.assert_at_most(&world, &[(NAME, 1)]);
     world
 }
 
@@ -251,7 +251,7 @@ pub(crate) async fn out_of_memory(world: World) -> World {
     const FILL: &str = "mount -t tmpfs -o size=100% tmpfs /mnt && cat /dev/zero >/mnt/fill";
     let guest = booted(&world).await;
     proof::all_pass(&world).await;
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
     guest.start_shell(FILL).await.unwrap();
     assert!(marked(&world, "its memory began to fill").await <= Duration::from_secs(85));
     // The agent may still get a packet out now and then.
@@ -262,7 +262,7 @@ pub(crate) async fn out_of_memory(world: World) -> World {
         Ok(Some(()))
     });
     explained.await.unwrap();
-    ledger.check(&world, &[(NAME, 1)]);
+    marks.assert_at_most(&world, &[(NAME, 1)]);
     world
 }
 
@@ -281,7 +281,7 @@ pub(crate) async fn connection_cleaner(world: World) -> World {
         let address = echo::address(&world, server).await.ip().to_string();
         run_pod(&world, name, &["nc", &address, &port], json!({})).await;
     }
-    world.kill(dead);
+    world.cut_power(dead);
     let closed = eventually(
         2 * SOON,
         "the cleaner to close one connection",
@@ -296,7 +296,7 @@ pub(crate) async fn connection_cleaner(world: World) -> World {
         },
     );
     closed.await.unwrap();
-    world.revive(dead).await;
+    world.power_on_and_rejoin(dead).await;
     world
 }
 
@@ -307,7 +307,7 @@ pub(crate) async fn nested_node(world: World) -> World {
         .add_nested_node(&NodeSpec::new(NAME))
         .unwrap();
     let limits = json!({"resources": {"limits": {"memory": "64Mi"}}, "tolerations": [{"operator": "Exists"}]});
-    let is_ready = async || Ok((world.ready(NAME).await?.status == "True").then_some(()));
+    let is_ready = async || Ok((world.ready_condition(NAME).await?.status == "True").then_some(()));
     eventually(BOOT, "the nested node", is_ready).await.unwrap();
     run_pod(&world, "limited", &["sleep", "1d"], limits).await;
     let read = "cat /sys/fs/cgroup/nested/kubepods/burstable/pod*/memory.max";

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::{Api, ResourceExt};
-use swimlet_e2e::{Ledger, MESH_PORTS, SOON, Webhook, WebhookFault, World};
+use swimlet_e2e::{MESH_PORTS, MarkCounter, SOON, Webhook, WebhookFault, World};
 use swimlet_protocol::Role;
 use swimlet_rig::{AuditEvent, Node, eventually};
 use tokio::time::{Instant, sleep};
@@ -23,7 +23,7 @@ pub(crate) async fn slow_and_control_plane_node_loses_peers(world: World) -> Wor
         world.stop_member(Role::Aggregator, node).await;
         world.leader().await;
         world.start_member(Role::Aggregator, node).await;
-        world.settled().await;
+        world.wait_healthy().await;
     }
     let leader = world.leader().await;
     let failovers = async || {
@@ -52,14 +52,14 @@ pub(crate) async fn down_and_worker_loses_peers(world: World) -> World {
         let all_denied = requests.iter().all(|request| request.code == 500);
         assert!(all_denied, "{requests:?}");
     }
-    let ledger = Ledger::open(&world);
+    let marks = MarkCounter::start(&world);
     next_renewal(&world, &node).await;
-    world.kill(&node);
+    world.cut_power(&node);
     let crashed = Instant::now();
-    world.wait_unreachable(node.name()).await;
+    world.wait_marked(node.name()).await;
     let took = crashed.elapsed();
     eprintln!("a crash behind the webhook was marked after {took:.1?}; the target is 15 s");
-    ledger.check(&world, &[(node.name(), 1)]);
+    marks.assert_at_most(&world, &[(node.name(), 1)]);
     webhook.remove(&world).await.unwrap();
     world
 }
@@ -67,7 +67,7 @@ pub(crate) async fn down_and_worker_loses_peers(world: World) -> World {
 /// Closes swimlet's ports and the kubelet's for a while. Returns the heartbeat requests to the node.
 async fn loses_peers_and_is_not_marked(world: &World, node: &Node) -> Vec<AuditEvent> {
     let pod = world.pod(Role::Agent, node).await.unwrap().name_any();
-    let writes = world.writes().len();
+    let writes = world.node_and_pod_writes().len();
     node.reserve_cpu().unwrap();
     // This is the worst moment, because the next renewal comes long after the failure threshold.
     next_renewal(world, node).await;
@@ -84,18 +84,28 @@ async fn loses_peers_and_is_not_marked(world: &World, node: &Node) -> Vec<AuditE
         let (name, after, code) = (node.name(), after.as_secs_f64(), request.code);
         eprintln!("{name} was asked after {after:.1} s: {code} in {took:.1?}");
     }
-    assert_eq!(world.writes().len(), writes, "a live node was marked");
+    assert_eq!(
+        world.node_and_pod_writes().len(),
+        writes,
+        "a live node was marked"
+    );
     assert!(!requests.is_empty(), "the kubelet was not asked");
     eventually(SOON, "the verdict MeshCutOff", async || {
-        let cut_off = world.sum("swimlet_nodes{verdict=\"MeshCutOff\"}").await;
+        let cut_off = world
+            .metric_sum("swimlet_nodes{verdict=\"MeshCutOff\"}")
+            .await;
         Ok((cut_off > 0.0).then_some(()))
     })
     .await
     .unwrap();
-    node.heal().unwrap();
-    world.settled().await;
+    node.clear_firewall().unwrap();
+    world.wait_healthy().await;
     node.release_cpu().unwrap();
-    assert_eq!(world.writes().len(), writes, "a live node was marked");
+    assert_eq!(
+        world.node_and_pod_writes().len(),
+        writes,
+        "a live node was marked"
+    );
     requests
 }
 

@@ -13,7 +13,7 @@ use k8s_openapi::api::apps::v1::DaemonSet;
 use kube::api::{Api, ListParams};
 use serde_json::{Value, json};
 use swimlet_e2e::fencing::{self, Bmcs, Kind, PASSWORD, Workload};
-use swimlet_e2e::{Ledger, NAMESPACE, Release, SOON, World, programs};
+use swimlet_e2e::{MarkCounter, NAMESPACE, Release, SOON, World, kubectl_folder};
 use swimlet_protocol::Role;
 use swimlet_rig::{Node, NodeSpec, User, eventually, output_of};
 use tokio::time::{Instant, sleep};
@@ -99,11 +99,11 @@ impl Week {
     async fn step(&mut self, name: &str, down: Option<&Node>, work: impl AsyncFnOnce(&mut Self)) {
         let (began, down) = (Instant::now(), down.map(|it| it.name()));
         let name = format!("{name} {}", down.unwrap_or_default());
-        let ledger = Ledger::open(&self.world);
+        let marks = MarkCounter::start(&self.world);
         let connections = self.connect_all_but(down).await;
         work(self).await;
         self.settle().await;
-        ledger.check(&self.world, down.map(|it| (it, 1)).as_slice());
+        marks.assert_at_most(&self.world, down.map(|it| (it, 1)).as_slice());
         for node in NODES {
             assert_eq!(
                 self.bmcs.take_command(node),
@@ -160,7 +160,7 @@ impl Week {
         self.world
             .nodes
             .sort_by_key(|node| !places.iter().any(|it| it == node.name()));
-        self.world.settled().await;
+        self.world.wait_healthy().await;
         self.database.wait_ready(None).await;
     }
 
@@ -215,7 +215,9 @@ impl Week {
             sleep(Duration::from_secs(5)).await;
             node.restart_kubelet().unwrap();
         }
-        self.world.nothing_is_written(Duration::from_secs(15)).await;
+        self.world
+            .assert_no_writes_for(Duration::from_secs(15))
+            .await;
     }
 
     /// Replaces every pod of swimlet while `down` is switched off for repair.
@@ -254,7 +256,7 @@ impl Week {
             let mut shell = Command::new("/bin/sh");
             shell
                 .env_clear()
-                .env("PATH", programs(&self.world))
+                .env("PATH", kubectl_folder(&self.world))
                 .env("KUBECONFIG", &admin);
             shell.env("HOME", self.world.control_plane.folder());
             output_of(shell.args(["-c", finding["next"].as_str().unwrap()])).unwrap();

@@ -90,10 +90,10 @@ pub(crate) async fn crashes(world: World) -> World {
     .await;
     bmcs.start_vendors().await;
     let mut medians = Vec::new();
-    bmcs.serve(world.workers(), async {
+    bmcs.control_power_during(world.workers(), async {
         for name in ["proxmox", "shelly"] {
             let mut method = recipe(name);
-            store_secret(&world, &bmcs.aim_at_vendors(&mut method)).await;
+            store_secret(&world, &bmcs.use_vendor_mocks(&mut method)).await;
             let policy = fencing::policy(&workers, method, "Enforce", "Never");
             let check = world.set_policy(&policy).await;
             assert_eq!(check.healthy_devices, 3, "{check:?}");
@@ -138,7 +138,7 @@ async fn crash_each(world: &World, bmcs: &Bmcs, method: &str) -> Vec<Duration> {
     let workloads = join_all(world.workers().iter().map(deploy)).await;
     let mut times = Vec::new();
     for (node, workload) in world.workers().iter().zip(workloads) {
-        world.settled().await;
+        world.wait_healthy().await;
         let crashed = Instant::now();
         bmcs.switch(node, false);
         workload.wait_ready(Some(node)).await;
@@ -150,7 +150,7 @@ async fn crash_each(world: &World, bmcs: &Bmcs, method: &str) -> Vec<Duration> {
         );
         workload.handover().unwrap();
         bmcs.switch(node, true);
-        world.wait_returned(node).await;
+        world.wait_fence_completed(node).await;
     }
     let delete = "delete statefulsets --all --wait=false";
     world.kubectl(delete).await;

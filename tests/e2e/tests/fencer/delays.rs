@@ -8,7 +8,7 @@ use serde_json::json;
 use swimlet_e2e::SOON;
 use swimlet_e2e::fencing::wait_fence;
 use swimlet_policy::{NodeFence, Phase};
-use swimlet_rig::{eventually, holds};
+use swimlet_rig::{consistently, eventually};
 
 use crate::lab::Lab;
 use crate::machine::Script;
@@ -65,7 +65,7 @@ async fn proof_ends_only_as_many_delays_as_the_budget_allows_also_after_a_takeov
 
         lab.restart_fencer().await;
         let others_wait = async || Ok(lab.delayed.borrow().len() == WAITING.len() + 1);
-        holds(Duration::from_secs(5), "the other delays", others_wait)
+        consistently(Duration::from_secs(5), "the other delays", others_wait)
             .await
             .unwrap();
         set_fencing(&lab, json!({"maxFenced": 5})).await.unwrap();

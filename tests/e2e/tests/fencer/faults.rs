@@ -7,7 +7,7 @@ use swimlet_e2e::SOON;
 use swimlet_e2e::fencing::{PASSWORD, is_tainted, wait_fence};
 use swimlet_fixtures::control_plane::metric;
 use swimlet_policy::Phase::{self, Pending, PoweringOff, Released};
-use swimlet_rig::{eventually, holds};
+use swimlet_rig::{consistently, eventually};
 
 use crate::lab::{Lab, WRONG_PASSWORD};
 use crate::machine::Script;
@@ -88,7 +88,7 @@ async fn a_failing_bmc_stalls_its_fence_until_it_is_repaired() {
         }
         // Long enough for another reading of every BMC.
         let check = async || nothing_is_released(&lab).await;
-        holds(Duration::from_secs(15), "every pod to stay", check)
+        consistently(Duration::from_secs(15), "every pod to stay", check)
             .await
             .unwrap();
         let objects = "get nodefences,nodelivenesspolicies,events -A -o json";

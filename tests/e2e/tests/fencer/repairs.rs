@@ -8,7 +8,7 @@ use swimlet_e2e::{NAMESPACE, SOON};
 use swimlet_fixtures::control_plane::{self, base};
 use swimlet_policy::CONTROL_PLANE_LABELS;
 use swimlet_policy::Phase::{Aborted, Pending, Released};
-use swimlet_rig::{User, eventually, holds};
+use swimlet_rig::{User, consistently, eventually};
 
 use crate::lab::Lab;
 use crate::machine::{Event, Script, Step};
@@ -78,7 +78,7 @@ async fn only_a_new_onset_gets_another_repair(lab: &Lab) {
     lab.cluster.kubectl(&patch).await;
     let ended = wait_fence(&lab.client, "a", Aborted, "Recovered").await;
     let stays = async || Ok(wait_fence(&lab.client, "a", Aborted, "").await == ended);
-    holds(Duration::from_secs(2), "no second repair", stays)
+    consistently(Duration::from_secs(2), "no second repair", stays)
         .await
         .unwrap();
     let again = json!({"type": "Deadlock", "lastTransitionTime": "2026-01-02T03:04:05Z"});

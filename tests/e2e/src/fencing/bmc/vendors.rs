@@ -36,7 +36,7 @@ impl Bmcs {
 
     /// Points a `Proxmox` or `HTTP` method at the mocks of all machines. Returns its Secret's data.
     #[must_use]
-    pub fn aim_at_vendors(&self, method: &mut Value) -> Value {
+    pub fn use_vendor_mocks(&self, method: &mut Value) -> Value {
         let machines = self.machines.iter().enumerate();
         if let Some(proxmox) = method.get_mut("proxmox") {
             let target = |(index, node)| json!({"node": node, "vmid": 101 + index, "systemUUID": uuid(index)});

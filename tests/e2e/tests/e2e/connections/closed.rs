@@ -27,7 +27,7 @@ pub(crate) async fn crash(world: World) -> World {
     let trial = workload(&world).await.connect(&world, node.name()).await;
     wait_for_doctor(&world).await;
     trial.assert_nothing_closed().await;
-    world.kill(&node);
+    world.cut_power(&node);
     let clients = trial.wait_recovered().await;
     trial.affected.wait_closed().await;
     trial.healthy.assert_working().await;
@@ -72,7 +72,10 @@ pub(crate) async fn timed_crashes(world: World) -> World {
 pub(crate) async fn leaders_node(mut world: World) -> World {
     const BAR: Duration = Duration::from_secs(3);
     let (node, workers) = (world.leader().await, &world.nodes[3..]);
-    let survivor = world.places().iter().find(|it| it.name() != node.name());
+    let survivor = world
+        .aggregator_nodes()
+        .iter()
+        .find(|it| it.name() != node.name());
     let workload = deploy(&world, Protocol::ALL, survivor.unwrap(), workers).await;
     let trial = workload.connect(&world, node.name()).await;
     let crashed = cut_power(&node);
@@ -134,9 +137,9 @@ pub(crate) async fn pod_deleted(world: World) -> World {
     let (victim, server) = (std::slice::from_ref(&trial.victim), &workload.survivor);
     Pool::open("accepted", 4, victim, &server.addresses, server).await;
     let pods = Api::<Pod>::namespaced(world.client.clone(), "default");
-    world.kill(&node);
+    world.cut_power(&node);
     let is_marked = async {
-        while world.ready(node.name()).await.unwrap().status == "True" {
+        while world.ready_condition(node.name()).await.unwrap().status == "True" {
             sleep(Duration::from_millis(10)).await;
         }
     };
@@ -145,7 +148,7 @@ pub(crate) async fn pod_deleted(world: World) -> World {
     pods.delete(&trial.victim.name, &force).await.unwrap();
     trial.wait_recovered().await;
     trial.affected.wait_closed().await;
-    wait_metric(world.places(), ADDRESSES, |it| it > 0.0).await;
+    wait_metric(world.aggregator_nodes(), ADDRESSES, |it| it > 0.0).await;
     sleep(SWEEPS).await;
     assert_eq!(
         server.aborted().await,
@@ -162,7 +165,7 @@ pub(crate) async fn node_deleted(world: World) -> World {
     let node = world.victim(2);
     let trial = workload(&world).await.connect(&world, node.name()).await;
     signal_cleaners(&world, Signal::STOP);
-    world.kill(&node);
+    world.cut_power(&node);
     wait_metric(&world.nodes[..1], ADDRESSES, |addresses| addresses > 0.0).await;
     let delete = ["delete", "node", node.name()];
     world.kubectl(&delete).await;
@@ -179,15 +182,15 @@ pub(crate) async fn new_leader(world: World) -> World {
     let (node, leader) = (world.victim(2), world.leader().await);
     let trial = workload(&world).await.connect(&world, node.name()).await;
     signal_cleaners(&world, Signal::STOP);
-    world.kill(&node);
-    world.wait_unreachable(node.name()).await;
+    world.cut_power(&node);
+    world.wait_marked(node.name()).await;
     world.crash_member(Role::Aggregator, &leader).await;
     trial.affected.assert_open().await;
     signal_cleaners(&world, Signal::KILL);
     assert_ne!(world.leader().await.name(), leader.name());
     trial.wait_recovered().await;
     trial.affected.wait_closed().await;
-    wait_metric(world.places(), ADDRESSES, |it| it > 0.0).await;
+    wait_metric(world.aggregator_nodes(), ADDRESSES, |it| it > 0.0).await;
     world.start_member(Role::Aggregator, &leader).await;
     revive(&world, &node).await;
     trial.healthy.assert_working().await;
@@ -215,7 +218,7 @@ fn slowest(clients: &[Client], time: impl Fn(&Client) -> Option<Duration>) -> (D
 }
 
 fn time_until_mark(world: &World, node: &Node, crashed: Timestamp) -> Duration {
-    let mut writes = world.writes().into_iter();
+    let mut writes = world.node_and_pod_writes().into_iter();
     let mark = writes.rfind(|it| it.name == node.name() && it.code == 200);
     mark.unwrap()
         .received

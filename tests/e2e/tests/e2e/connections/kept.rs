@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use swimlet_e2e::connections::{Pool, Protocol, Trial, cleaner_metric, wait_for_cleaners};
 use swimlet_e2e::{NAMESPACE, SOON, World};
-use swimlet_rig::{Node, eventually, holds, output_of};
+use swimlet_rig::{Node, consistently, eventually, output_of};
 use tokio::time::sleep;
 
 use super::{
@@ -17,7 +17,7 @@ const OUTAGE: Duration = Duration::from_secs(20);
 /// The chart's default mode only counts. This also shows that the clients hang without the cleaner.
 pub(crate) async fn observe_mode(world: World) -> World {
     let (node, trial) = connect(&world, 0).await;
-    world.kill(&node);
+    world.cut_power(&node);
     let counted = r#"swimlet_cleaner_closed_total{kind="socket",mode="observe"}"#;
     wait_metric(client_nodes(&world), counted, |it| it > 0.0).await;
     wait_explained(&world, &node, "would have closed", 80).await;
@@ -57,7 +57,7 @@ pub(crate) async fn dead_kubelet(world: World) -> World {
     no_order_for(&world, SWEEPS).await;
     assert_unharmed(&trial).await;
     node.restart_kubelet().unwrap();
-    world.settled().await;
+    world.wait_healthy().await;
     world
 }
 
@@ -77,7 +77,7 @@ pub(crate) async fn hold(world: World) -> World {
     world
         .kubectl(&["annotate", "node", node.name(), "swimlet.dev/hold=a drill"])
         .await;
-    world.kill(&node);
+    world.cut_power(&node);
     no_order_for(&world, OUTAGE).await;
     // Later, redis-cli's own keepalive may end its connection.
     trial.assert_nothing_closed().await;
@@ -146,11 +146,11 @@ pub(crate) async fn reused_address(world: World) -> World {
     node.link_down().unwrap();
     // swimlet dates a silence from the first unanswered probe, and cannot see a takeover before that.
     let suspects = r#"swimlet_mesh_members{state="suspect"}"#;
-    let is_suspected = async || Ok((world.sum(suspects).await > 0.0).then_some(()));
+    let is_suspected = async || Ok((world.metric_sum(suspects).await > 0.0).then_some(()));
     eventually(SOON, "a suspicion", is_suspected).await.unwrap();
     reroute("add");
     let early = Pool::open("early", 16, &workload.clients, addresses, heir).await;
-    world.kill(&node);
+    world.cut_power(&node);
     wait_metric(client_nodes(&world), ADDRESSES, |it| it > 0.0).await;
     let late = Pool::open("late", 16, &workload.clients, addresses, heir).await;
     trial.affected.wait_closed().await;
@@ -176,7 +176,7 @@ async fn assert_unharmed(trial: &Trial) {
 
 async fn no_order_for(world: &World, duration: Duration) {
     let has_none = async || Ok(cleaner_metric(&client_nodes(world)[0], ADDRESSES).await? == 0.0);
-    holds(duration, "a cleaner without orders", has_none)
+    consistently(duration, "a cleaner without orders", has_none)
         .await
         .unwrap();
 }
@@ -184,7 +184,7 @@ async fn no_order_for(world: &World, duration: Duration) {
 /// Kubernetes alone takes about a minute.
 async fn wait_unknown(world: &World, node: &Node) {
     let is_unknown =
-        async || Ok((world.ready(node.name()).await?.status == "Unknown").then_some(()));
+        async || Ok((world.ready_condition(node.name()).await?.status == "Unknown").then_some(()));
     eventually(2 * SOON, "the mark", is_unknown).await.unwrap();
 }
 

@@ -7,7 +7,7 @@ use kube::ResourceExt;
 use serde_json::json;
 use swimlet_e2e::fencing::{self, Bmcs, Kind, Workload};
 use swimlet_e2e::{NAMESPACE, World, median};
-use swimlet_rig::{Node, holds};
+use swimlet_rig::{Node, consistently};
 use tokio::time::Instant;
 
 use super::{MARKED_BY, connect};
@@ -58,17 +58,21 @@ pub(crate) async fn device_reports_on(world: World) -> World {
     set_policy(&world, &bmcs, DELAY_S).await;
     world.wait_endpoint(&node, true).await;
     let before = world.node(node.name()).await.unwrap();
-    let transition = world.ready(node.name()).await.unwrap().last_transition_time;
+    let transition = world
+        .ready_condition(node.name())
+        .await
+        .unwrap()
+        .last_transition_time;
     let stays_unchanged = async |until: Instant| {
         let is_unchanged = async || {
             let (now, ready) = (
                 world.node(node.name()).await?,
-                world.ready(node.name()).await?,
+                world.ready_condition(node.name()).await?,
             );
             Ok(now.spec == before.spec && ready.last_transition_time == transition)
         };
         let left = until.saturating_duration_since(Instant::now());
-        holds(left, "an unchanged Node", is_unchanged)
+        consistently(left, "an unchanged Node", is_unchanged)
             .await
             .unwrap();
     };
@@ -87,7 +91,7 @@ pub(crate) async fn device_reports_on(world: World) -> World {
     let logs = format!("-n {NAMESPACE} logs --tail=-1 -l app.kubernetes.io/component=fencer");
     let logs = world.kubectl(&logs).await;
     assert!(logs.contains("the power reading does not end"), "{logs}");
-    world.settled().await;
+    world.wait_healthy().await;
     world
 }
 
@@ -116,8 +120,8 @@ async fn fail_over(world: &World, bmcs: &Bmcs, node: &Node, name: &str) -> Failo
     let delete = format!("delete statefulset {name} --wait=false");
     world.kubectl(&delete).await;
     bmcs.switch(node, true);
-    world.wait_returned(node).await;
-    world.settled().await;
+    world.wait_fence_completed(node).await;
+    world.wait_healthy().await;
     FailoverTimes {
         pod_ready,
         clients_freed: freed.max().unwrap(),

@@ -35,7 +35,7 @@ async fn start_pod(world: &World, name: &str, image: &str, command: Value, cpu: 
         "containers": [container],
     }});
     // A pod that is bound to an unknown Node is soon deleted.
-    let is_registered = async || Ok(Some(world.ready(NAME).await?));
+    let is_registered = async || Ok(Some(world.ready_condition(NAME).await?));
     eventually(BOOT, "the guest's Node", is_registered)
         .await
         .unwrap();
@@ -74,7 +74,7 @@ async fn observe(
         Err(error) = pods_stay_ready_until_the_node_is_not(world) => panic!("{error}"),
     };
     eprintln!("{timeline}");
-    world.kill(guest.node());
+    world.cut_power(guest.node());
     world.wait_ready(NAME, "Unknown", None).await;
     timeline
 }
@@ -82,7 +82,7 @@ async fn observe(
 async fn pods_stay_ready_until_the_node_is_not(world: &World) -> Result<()> {
     loop {
         let pods = ready_pods(world).await?;
-        if world.ready(NAME).await?.status != "True" {
+        if world.ready_condition(NAME).await?.status != "True" {
             return Ok(());
         }
         for name in ["small", "large"] {

@@ -13,7 +13,7 @@ impl World {
     /// A command that runs the plugin as the admin.
     pub async fn plugin(&self, arguments: &[&str]) -> Command {
         let kubeconfig = self.kubeconfig(&User::Admin).await.unwrap();
-        let mut plugin = Command::new(programs(self).join("kubectl-swimlet"));
+        let mut plugin = Command::new(kubectl_folder(self).join("kubectl-swimlet"));
         plugin.env_clear().env("KUBECONFIG", kubeconfig);
         plugin.args(arguments).stdin(Stdio::null());
         plugin
@@ -21,7 +21,7 @@ impl World {
 }
 
 /// A folder for an operator's `PATH`: kubectl, and swimlet as its plugin.
-pub fn programs(world: &World) -> PathBuf {
+pub fn kubectl_folder(world: &World) -> PathBuf {
     let folder = world.control_plane.folder().join("programs");
     if folder.exists() {
         return folder;

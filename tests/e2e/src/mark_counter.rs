@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swimlet_rig::holds;
+use swimlet_rig::consistently;
 
 use crate::world::World;
 
 /// The number of successful writes to each Node before a scenario began.
-pub struct Ledger {
+pub struct MarkCounter {
     before: BTreeMap<String, usize>,
 }
 
-impl Ledger {
+impl MarkCounter {
     /// Records the current counts as the baseline.
-    pub fn open(world: &World) -> Self {
+    pub fn start(world: &World) -> Self {
         Self {
             before: writes_by_node(world),
         }
@@ -22,7 +22,7 @@ impl Ledger {
 
     /// Fails if a Node was marked more often since the baseline than `allowed` permits. The limit for a Node that is
     /// not listed is 0.
-    pub fn check(&self, world: &World, allowed: &[(&str, usize)]) {
+    pub fn assert_at_most(&self, world: &World, allowed: &[(&str, usize)]) {
         for (name, all) in writes_by_node(world) {
             let most = allowed.iter().find(|(of, _)| *of == name);
             let most = most.map_or(0, |(_, most)| *most);
@@ -34,11 +34,16 @@ impl Ledger {
         }
     }
 
-    /// Repeats [`Self::check`] for `duration`.
-    pub async fn holds(&self, world: &World, duration: Duration, allowed: &[(&str, usize)]) {
+    /// Repeats [`Self::assert_at_most`] for `duration`.
+    pub async fn assert_at_most_for(
+        &self,
+        world: &World,
+        duration: Duration,
+        allowed: &[(&str, usize)],
+    ) {
         let what = "the limit on marks";
-        holds(duration, what, async || {
-            self.check(world, allowed);
+        consistently(duration, what, async || {
+            self.assert_at_most(world, allowed);
             Ok(true)
         })
         .await
@@ -48,7 +53,7 @@ impl Ledger {
 
 fn writes_by_node(world: &World) -> BTreeMap<String, usize> {
     let mut writes = BTreeMap::new();
-    for write in world.writes() {
+    for write in world.node_and_pod_writes() {
         if write.resource == "nodes" && write.code == 200 {
             *writes.entry(write.name).or_default() += 1;
         }
