@@ -24,7 +24,7 @@ use swimlet_telemetry::catalogue::{
 use swimlet_verdict::{Brake, Rule, Verdict};
 
 #[test]
-fn files_in_the_repository_are_those_of_the_tables() {
+fn generated_files_are_current() {
     for artifact in artifacts() {
         let (old, new) = (read(artifact.path), artifact.content);
         let same = match Path::new(artifact.path).extension() {
@@ -51,7 +51,7 @@ fn files_in_the_repository_are_those_of_the_tables() {
 
 /// The plain rules file and the `PrometheusRule` object contain the same rules.
 #[test]
-fn the_object_holds_the_plain_rules() {
+fn the_prometheus_rule_object_matches_the_rules_file() {
     let yaml = |path: &str| -> Value { serde_saphyr::from_str(&read(path)).unwrap() };
     let plain = yaml("daemonset/monitoring/alerts.yaml");
     let object = yaml("daemonset/monitoring/prometheusrule.yaml");
@@ -116,7 +116,7 @@ fn queries_name_metrics_and_labels_of_the_catalogue() {
 
 /// The label values in the metrics catalogue match the names that the judge uses.
 #[test]
-fn the_catalogue_has_the_judges_words() {
+fn the_catalogues_label_values_match_the_judges_names() {
     let values = |metric: &str| {
         let metric = ALL.iter().find(|m| m.name == metric).unwrap();
         metric.labels[0].values.to_vec()

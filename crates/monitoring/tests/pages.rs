@@ -10,7 +10,7 @@ use std::path::Path;
 use common::{files, is_history, pages, read, root};
 
 /// The folder with the tests for each test name prefix.
-const ROOMS: [(&str, &str); 19] = [
+const TEST_FOLDERS: [(&str, &str); 19] = [
     ("mesh", "crates/mesh"),
     ("verdict", "crates/verdict"),
     ("roles", "crates/roles"),
@@ -33,7 +33,7 @@ const ROOMS: [(&str, &str); 19] = [
 ];
 
 /// Names from other projects, and placeholders.
-const OTHERS: [&str; 12] = [
+const FOREIGN_NAMES: [&str; 12] = [
     "ExternalNodeLivenessDetection",
     "ImagePullBackOff",
     "SWIMLET_KEY",
@@ -124,7 +124,7 @@ fn is_source(path: &Path) -> bool {
 }
 
 /// What is wrong with a link on a page, if anything is.
-fn fault(page: &str, shown: &str, link: &str) -> Option<String> {
+fn link_error(page: &str, shown: &str, link: &str) -> Option<String> {
     if link.contains("://") {
         return None;
     }
@@ -146,19 +146,19 @@ fn fault(page: &str, shown: &str, link: &str) -> Option<String> {
 /// Links must resolve, including those that cite a test as evidence.
 #[test]
 fn links_lead_somewhere() {
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     let mut followed = 0;
     for (page, text) in pages() {
         let (text, _) = parts(&text);
         let links = links(&text);
         followed += links.len();
-        faults.extend(
+        errors.extend(
             links
                 .iter()
-                .filter_map(|(shown, to)| fault(&page, shown, to)),
+                .filter_map(|(shown, to)| link_error(&page, shown, to)),
         );
     }
-    assert!(faults.is_empty(), "{faults:#?}");
+    assert!(errors.is_empty(), "{errors:#?}");
     assert!(followed > 100, "only {followed} links were found");
 }
 
@@ -178,7 +178,7 @@ fn the_index_lists_every_page() {
 }
 
 /// The tests that a table's last column names, each with its prefix.
-fn named(line: &str) -> Vec<(&str, &str)> {
+fn cited_tests(line: &str) -> Vec<(&str, &str)> {
     let Some(cell) = line.trim_end_matches([' ', '|']).rsplit(" | ").next() else {
         return Vec::new();
     };
@@ -198,26 +198,31 @@ fn named(line: &str) -> Vec<(&str, &str)> {
 /// Tables cite tests as evidence, so they must not name a test that was renamed or removed.
 #[test]
 fn every_test_that_a_table_names_exists() {
-    let sources = |room: &str| -> String {
-        let room = Path::new(room);
-        let files = if root().join(room).is_dir() {
-            files(room)
+    let sources = |folder: &str| -> String {
+        let folder = Path::new(folder);
+        let files = if root().join(folder).is_dir() {
+            files(folder)
         } else {
-            vec![room.to_owned()]
+            vec![folder.to_owned()]
         };
         let sources = files.iter().filter(|path| is_source(path));
         sources.map(read).collect()
     };
-    let rooms: BTreeMap<_, _> = ROOMS.map(|(prefix, room)| (prefix, sources(room))).into();
+    let folders: BTreeMap<_, _> = TEST_FOLDERS
+        .map(|(prefix, folder)| (prefix, sources(folder)))
+        .into();
     let mut checked = 0;
     for (page, text) in pages() {
         let rows = text.lines().filter(|line| line.starts_with('|'));
-        for (prefix, test) in rows.flat_map(named) {
-            let room = rooms.get(prefix);
-            let room = room.unwrap_or_else(|| {
-                panic!("{page}: unknown test prefix {prefix:?}; add it to ROOMS")
+        for (prefix, test) in rows.flat_map(cited_tests) {
+            let folder = folders.get(prefix);
+            let folder = folder.unwrap_or_else(|| {
+                panic!("{page}: unknown test prefix {prefix:?}; add it to TEST_FOLDERS")
             });
-            assert!(has_test(room, test), "{page}: {prefix} has no test {test}");
+            assert!(
+                has_test(folder, test),
+                "{page}: {prefix} has no test {test}"
+            );
             checked += 1;
         }
     }
@@ -225,7 +230,7 @@ fn every_test_that_a_table_names_exists() {
 }
 
 /// Normalises a name, so that `mesh-bind`, `MESH_BIND` and `MeshBind` are equal.
-fn plain(name: &str) -> String {
+fn normalise(name: &str) -> String {
     let letters = name.chars().filter(char::is_ascii_alphanumeric);
     letters.collect::<String>().to_lowercase()
 }
@@ -246,12 +251,15 @@ fn is_name(code: &str) -> bool {
 /// metrics, verdicts, reasons, alerts and objects.
 #[test]
 fn names_on_the_pages_are_names_in_the_code() {
-    let mut known: BTreeSet<String> = OTHERS.map(plain).into();
+    let mut known: BTreeSet<String> = FOREIGN_NAMES.map(normalise).into();
     for path in [files(Path::new("")), files(Path::new(".ci"))].concat() {
-        let is_text = |ending| path.extension().is_some_and(|it| it == ending);
+        let is_text = |ending| {
+            path.extension()
+                .is_some_and(|extension| extension == ending)
+        };
         if ["rs", "yaml", "toml", "tpl", "go"].into_iter().any(is_text) || path.starts_with(".ci") {
             let text = read(&path);
-            known.extend(text.split(|c| !is_part_of_a_name(c)).map(plain));
+            known.extend(text.split(|c| !is_part_of_a_name(c)).map(normalise));
         }
     }
     let mut unknown = Vec::new();
@@ -263,7 +271,7 @@ fn names_on_the_pages_are_names_in_the_code() {
         let names = code.into_iter().filter(|code| is_name(code));
         let is_known = |name: &&str| {
             let key = name.strip_prefix("SWIMLET_").unwrap_or(name);
-            known.contains(&plain(name)) || known.contains(&plain(key))
+            known.contains(&normalise(name)) || known.contains(&normalise(key))
         };
         unknown.extend(
             names

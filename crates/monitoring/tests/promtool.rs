@@ -25,13 +25,13 @@ fn promtool(args: &[&str]) {
     let output = output.unwrap_or_else(|error| {
         panic!("cannot run promtool: {error}; install it with: apt-get install --no-install-recommends prometheus")
     });
-    let said = [output.stdout, output.stderr].concat();
-    let said = String::from_utf8_lossy(&said);
-    assert!(output.status.success(), "promtool {args:?}:\n{said}");
+    let printed = [output.stdout, output.stderr].concat();
+    let printed = String::from_utf8_lossy(&printed);
+    assert!(output.status.success(), "promtool {args:?}:\n{printed}");
 }
 
 #[test]
-fn rules_are_rules() {
+fn the_alert_rules_pass_the_linter() {
     promtool(&["check", "rules", "--lint-fatal", "alerts.yaml"]);
 }
 
@@ -44,7 +44,7 @@ fn alerts_fire_where_they_should_and_nowhere_else() {
 /// Debian builds Prometheus without Kubernetes pod discovery, so the check omits that block, which is Prometheus'
 /// own example.
 #[test]
-fn the_scrape_configuration_is_one() {
+fn the_scrape_configuration_is_valid() {
     let folder = folder();
     let config = std::fs::read_to_string(folder.join("prometheus.yaml")).unwrap();
     let discovery = "    kubernetes_sd_configs:

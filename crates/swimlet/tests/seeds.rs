@@ -1,5 +1,5 @@
-//! How an agent finds the mesh while DNS is away. Needs root, for a hosts file of its own, and
-//! `unshare` (util-linux).
+//! How an agent finds the mesh after a DNS outage. Needs root, to mount its own hosts file, and `unshare`
+//! (util-linux).
 
 #![allow(
     clippy::expect_used,
@@ -21,10 +21,10 @@ use temp_dir::TempDir;
 
 /// Generous: the machine that runs this is shared.
 const SOON: Duration = Duration::from_secs(180);
-/// The name of the seeds, which nobody resolves at first.
-const NAME: &str = "peers.swimlet.test";
+/// The seeds' DNS name, which does not resolve at first.
+const SEED_NAME: &str = "peers.swimlet.test";
 
-/// Agents whose seeds are one name and one address at which nobody is.
+/// Agents whose seeds are one DNS name and one unused address.
 struct Agents {
     folder: TempDir,
     authority: Authority,
@@ -36,7 +36,7 @@ impl Agents {
         let name = format!("node-{index}");
         let file = |what: &str| self.folder.child(format!("{name}.{what}"));
         write_credentials(&self.authority, self.folder.path(), &name);
-        let ip = place(index).ip();
+        let ip = admin_address(index).ip();
         // An `/etc/hosts` for this process alone.
         let child = Command::new("unshare")
             .args(["--mount", "sh", "-c"])
@@ -47,8 +47,11 @@ impl Agents {
             .arg(format!("--name={name}"))
             .arg(format!("--advertise={ip}"))
             .arg(format!("--mesh-bind={ip}:10270"))
-            .arg(format!("--admin-bind={}", place(index)))
-            .arg(format!("--seeds={}:10270,{NAME}:10270", place(99).ip()))
+            .arg(format!("--admin-bind={}", admin_address(index)))
+            .arg(format!(
+                "--seeds={}:10270,{SEED_NAME}:10270",
+                admin_address(99).ip()
+            ))
             .arg(format!("--cert-file={}", file("crt").display()))
             .arg(format!("--key-file={}", file("key").display()))
             .arg(format!("--ca-file={}", file("ca").display()))
@@ -82,16 +85,15 @@ impl Drop for Agents {
     }
 }
 
-/// The admin endpoint; addresses of other runs are others.
-fn place(index: u8) -> SocketAddr {
+/// An agent's admin endpoint. The subnet depends on the pid, so that concurrent runs do not collide.
+fn admin_address(index: u8) -> SocketAddr {
     let [_, _, a, b] = std::process::id().to_be_bytes();
     SocketAddr::from(([127, 100 + a % 60, b, index], 10_272))
 }
 
-/// Guards a node that starts while DNS is away, beside a seed that is gone for good: it waits, and finds
-/// the others once their name has an address.
+/// The agents start during a DNS outage, and their other seed never answers.
 #[tokio::test]
-async fn a_seed_whose_name_comes_back_later_is_found() {
+async fn an_agent_finds_its_seed_once_the_name_resolves() {
     let folder = TempDir::new().unwrap();
     let authority = Authority::new(&"test".parse().unwrap()).unwrap();
     let mut agents = Agents {
@@ -106,12 +108,15 @@ async fn a_seed_whose_name_comes_back_later_is_found() {
         let both = [1, 2].map(|index| agents.log(index).contains("cannot resolve the seed's name"));
         Ok((both == [true, true]).then_some(()))
     };
-    let waited = eventually(SOON, "both to have looked in vain", unresolved).await;
+    let waited = eventually(SOON, "both lookups to fail", unresolved).await;
     waited.unwrap_or_else(|error| panic!("{error}\n{}", agents.log(1)));
 
-    append(&agents.hosts(), &format!("{} {NAME}\n", place(1).ip()));
+    append(
+        &agents.hosts(),
+        &format!("{} {SEED_NAME}\n", admin_address(1).ip()),
+    );
     let found = async || {
-        let page = http_get(place(2), "/metrics").await?;
+        let page = http_get(admin_address(2), "/metrics").await?;
         let alive = metric(&page, "swimlet_mesh_members{state=\"alive\"}")?;
         Ok((alive == 1.0).then_some(()))
     };
@@ -119,7 +124,7 @@ async fn a_seed_whose_name_comes_back_later_is_found() {
     waited.unwrap_or_else(|error| panic!("{error}\n{}", agents.log(2)));
 }
 
-/// In place: another file of the name would not be the one that is mounted.
+/// Writes in place, because the bind mount would not show a replaced file.
 fn append(path: &Path, line: &str) {
     let text = std::fs::read_to_string(path).unwrap() + line;
     std::fs::write(path, text).unwrap();

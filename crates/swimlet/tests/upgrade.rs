@@ -24,30 +24,29 @@ const AT_ONCE: usize = 5;
 /// Generous: the machine that runs this is shared.
 const SOON: Duration = Duration::from_secs(180);
 
-/// Guards a roll-out across releases: members of both watch each other meanwhile, and nobody is
-/// written. Afterwards a death is.
+/// Members of both releases monitor each other during the rollout. A crash afterwards is marked.
 #[tokio::test(flavor = "multi_thread")]
-async fn fifty_members_are_upgraded_and_nobody_is_written() {
+async fn a_rolling_upgrade_of_fifty_members_marks_no_live_node() {
     let new = Path::new(env!("CARGO_BIN_EXE_swimlet"));
     let former = std::env::var_os("SWIMLET_FORMER");
     let former = former.expect("SWIMLET_FORMER must name a binary: run `tests/run --upgrade`");
     let mut mesh = Mesh::start(NODES, Path::new(&former)).await;
-    formed(&mesh).await;
+    wait_healthy(&mesh).await;
     mesh.upgrade_to(new);
     for first in (0..NODES).step_by(AT_ONCE) {
         for index in first..NODES.min(first + AT_ONCE) {
             mesh.roll_agent(index);
         }
-        formed(&mesh).await;
+        wait_healthy(&mesh).await;
     }
     for index in 0..AGGREGATORS {
         mesh.roll_aggregator(index);
-        formed(&mesh).await;
+        wait_healthy(&mesh).await;
     }
-    assert_eq!(mesh.writes(), 0, "a living node was written");
+    assert_eq!(mesh.writes(), 0, "a live node was marked");
 
     mesh.kill(NODES - 1).await;
-    eventually(SOON, "the dead node to be written", async || {
+    eventually(SOON, "the dead node to be marked", async || {
         Ok((mesh.writes() > 0).then_some(()))
     })
     .await
@@ -55,7 +54,7 @@ async fn fifty_members_are_upgraded_and_nobody_is_written() {
 }
 
 /// Waits until every member sees all others alive, and one aggregator leads.
-async fn formed(mesh: &Mesh) {
+async fn wait_healthy(mesh: &Mesh) {
     let others = (MEMBERS - 1) as f64;
     eventually(SOON, "the mesh to be whole", async || {
         let mut leaders = 0.0;

@@ -71,7 +71,10 @@ impl Component {
 /// When the kubelet cannot be run, or prints no version.
 pub fn kubelet_minor_version() -> Result<u32> {
     let version = run(Component::Kubelet.command()?.arg("--version"), "kubelet")?;
-    let minor = version.split('.').nth(1).and_then(|it| it.parse().ok());
+    let minor = version
+        .split('.')
+        .nth(1)
+        .and_then(|minor| minor.parse().ok());
     minor.with_context(|| format!("the kubelet's version is {version:?}"))
 }
 

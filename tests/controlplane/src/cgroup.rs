@@ -22,7 +22,9 @@ pub(crate) fn directories(name: &str) -> Result<Vec<PathBuf>> {
         let enabled = read(&file)?;
         for needed in ["cpu", "cpuset", "memory", "pids"] {
             ensure!(
-                enabled.split_whitespace().any(|it| it == needed),
+                enabled
+                    .split_whitespace()
+                    .any(|controller| controller == needed),
                 "a kubelet needs the {needed} controller: echo +{needed} >{file}"
             );
         }

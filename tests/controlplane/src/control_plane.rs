@@ -133,7 +133,7 @@ impl ControlPlane {
         let names = [Component::ApiServer, Component::Etcd].map(Component::name);
         let servers = self.servers.iter();
         servers
-            .flat_map(|it| names.map(|name| it.service(name)))
+            .flat_map(|server| names.map(|name| server.service(name)))
             .collect()
     }
 
@@ -206,7 +206,8 @@ impl ControlPlane {
     /// # Errors
     /// When the log cannot be read.
     pub fn audit_where(&self, wanted: impl Fn(&AuditEvent) -> bool) -> Result<Vec<AuditEvent>> {
-        let is_selected = |it: &&AuditEvent| it.stage != AuditStage::ResponseStarted && wanted(it);
+        let is_selected =
+            |event: &&AuditEvent| event.stage != AuditStage::ResponseStarted && wanted(event);
         let mut events = Vec::new();
         let mut logs = lock(&self.audit_logs);
         for log in logs.iter_mut() {

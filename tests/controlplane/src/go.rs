@@ -110,7 +110,7 @@ fn hash_of(module: &Path, package: &str, link_flags: &str) -> Result<String> {
     }
     names.retain(|path| {
         path.extension()
-            .is_some_and(|it| it == "go" || it == "mod" || it == "sum")
+            .is_some_and(|extension| extension == "go" || extension == "mod" || extension == "sum")
     });
     names.sort();
     let mut hasher = SipHasher13::new();

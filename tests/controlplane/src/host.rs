@@ -294,7 +294,7 @@ impl Host {
     pub(crate) fn service(&self, name: &str) -> Result<Process> {
         let last = lock(&self.0.processes)
             .iter()
-            .rfind(|it| it.name() == name)
+            .rfind(|process| process.name() == name)
             .cloned();
         last.with_context(|| format!("{} has no process {name}", self.name()))
     }

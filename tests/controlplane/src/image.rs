@@ -34,7 +34,11 @@ pub fn build_image(context: &Path, build_args: &[&str], name: &str, archive: &Pa
     let mut command = Command::new("unshare");
     command.args(["--mount", "sh", "-c", BUILD, "sh"]);
     command.arg(&unfinished).arg(name);
-    command.args(build_args.iter().map(|it| format!("--build-arg={it}")));
+    command.args(
+        build_args
+            .iter()
+            .map(|argument| format!("--build-arg={argument}")),
+    );
     run(command.arg(context), "util-linux")?;
     fs::rename(&unfinished, archive).with_context(|| format!("cannot write {}", archive.display()))
 }

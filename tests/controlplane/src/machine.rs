@@ -48,7 +48,7 @@ impl Machine {
         workdir.note_cgroups(&cgroups)?;
         cgroups
             .iter()
-            .try_for_each(|it| cgroup::create(it, weight))?;
+            .try_for_each(|folder| cgroup::create(folder, weight))?;
         let booted = folder.join("booted");
         let _ = fs::remove_file(&booted);
         let mut command = Command::new("bash");
@@ -79,13 +79,15 @@ impl Machine {
     }
 
     pub(crate) fn set_cpu_weight(&self, weight: CpuWeight) -> Result<()> {
-        self.cgroups.iter().try_for_each(|it| weight.apply(it))
+        self.cgroups
+            .iter()
+            .try_for_each(|folder| weight.apply(folder))
     }
 
     /// Every process of the machine, containers included.
     pub(crate) fn processes(&self) -> Vec<u32> {
         // A process in a v1 hierarchy is in all of them.
-        let all = self.cgroups.first().map(|it| cgroup::processes(it));
+        let all = self.cgroups.first().map(|folder| cgroup::processes(folder));
         let mut all = all.unwrap_or_default();
         all.retain(|pid| *pid != self.power.pid());
         all

@@ -173,7 +173,13 @@ impl Leg {
         // kube-proxy translates a Service's address only if the host has some route to it.
         let mut script =
             format!("address add {own}/64 dev {device} nodad\nroute add ::/0 dev {device}\n");
-        let route = |it| format!("route add {} via {}\n", pod_subnet_v6(it), address_v6(it));
+        let route = |peer| {
+            format!(
+                "route add {} via {}\n",
+                pod_subnet_v6(peer),
+                address_v6(peer)
+            )
+        };
         script.extend(other_hosts(self.address).map(route));
         feed(&self.namespace, &["ip", "-batch", "-"], &script)
     }

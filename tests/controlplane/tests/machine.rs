@@ -11,7 +11,7 @@ use swimlet_rig::{ControlPlane, Options, User, eventually};
 
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// Guards what every API test relies on: objects can be created and patched, a stale resourceVersion is a conflict, and
+/// Every API test relies on this: objects can be created and patched, a stale resourceVersion is a conflict, and
 /// the audit log records each request's user.
 #[tokio::test]
 async fn a_node_can_be_made_and_patched_and_the_audit_log_shows_it() {
@@ -63,9 +63,8 @@ async fn a_node_can_be_made_and_patched_and_the_audit_log_shows_it() {
     assert_eq!(body["status"]["conditions"][0]["status"], "Unknown");
 }
 
-/// Guards that a ServiceAccount is judged by RBAC under its own name, and a
-/// node by the Node authorizer: a rig whose users may do anything proves
-/// nothing about the shipped permissions.
+/// RBAC authorizes a ServiceAccount under its own name, and the Node authorizer a node. Otherwise no test would
+/// prove anything about the shipped permissions.
 #[tokio::test]
 async fn users_may_only_do_what_they_are_allowed() {
     let control_plane = ControlPlane::start(Options::machine()).await.unwrap();
@@ -112,7 +111,7 @@ async fn users_may_only_do_what_they_are_allowed() {
     );
 }
 
-/// Guards the API outage of other suites: what was written survives a restart.
+/// Tests of API outages rely on this: stored objects survive a restart.
 #[tokio::test]
 async fn the_api_server_can_be_restarted() {
     let control_plane = ControlPlane::start(Options::machine()).await.unwrap();
@@ -129,9 +128,8 @@ async fn the_api_server_can_be_restarted() {
     nodes.get("a").await.unwrap();
 }
 
-/// Guards the faults of processes: each signal arrives, a frozen process still counts as running,
-/// and the log holds its output. One that has ended takes no signal, since its pid may have been
-/// reused, and killing it again is no error.
+/// Each signal arrives, a frozen process still counts as running, and the log has its output. A process that has
+/// ended gets no signal, since its pid may have been reused, and killing it again is no error.
 #[tokio::test]
 async fn a_process_can_be_frozen_thawed_and_ended() {
     let control_plane = ControlPlane::start(Options::machine()).await.unwrap();

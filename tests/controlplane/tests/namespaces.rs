@@ -26,8 +26,7 @@ use tokio::time::timeout;
 /// Far more than anything here takes on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// How long a port must be quiet to be called silent: a living one on this
-/// machine answers within a millisecond.
+/// A port counts as silent after this time. A live one on this machine answers within a millisecond.
 const SILENCE: Duration = Duration::from_secs(2);
 
 /// The result of a connection attempt to a TCP port.
@@ -48,8 +47,8 @@ async fn port(address: Ipv4Addr, port: u16) -> Port {
     }
 }
 
-/// A port that answers does so soon, but on a busy machine not always at once.
-async fn port_comes_to(address: Ipv4Addr, number: u16, wanted: Port) {
+/// Waits for the port to be in this state. On a busy machine, a single attempt may time out.
+async fn wait_port(address: Ipv4Addr, number: u16, wanted: Port) {
     let what = format!("port {number} of {address}: {wanted:?}");
     eventually(DEADLINE, &what, async || {
         let seen = port(address, number).await;
@@ -67,8 +66,8 @@ async fn two_nodes() -> (ControlPlane, Vec<Node>) {
     (control_plane, nodes)
 }
 
-/// The HTTP status of the kubelet's /healthz for an anonymous client that
-/// cannot check its certificate, as a verifier of the product cannot.
+/// The HTTP status of the kubelet's `/healthz` for an anonymous client that does not check its certificate, like
+/// an agent.
 async fn anonymous_healthz(node: &Node) -> u16 {
     let url = format!("https://{}:{}", node.address(), Node::KUBELET_PORT);
     let mut config = kube::Config::new(url.parse().unwrap());
@@ -120,7 +119,7 @@ fn udp_reaches(target: &Host) -> bool {
     error.kind() == std::io::ErrorKind::ConnectionRefused
 }
 
-async fn comes_to_reach_by_udp(target: &Host) {
+async fn wait_reachable_by_udp(target: &Host) {
     eventually(DEADLINE, "UDP to pass", async || {
         Ok(udp_reaches(target).then_some(()))
     })
@@ -128,8 +127,8 @@ async fn comes_to_reach_by_udp(target: &Host) {
     .unwrap();
 }
 
-/// [`reaches`] within a generous time: a cable takes a moment to come up.
-async fn comes_to_reach(host: &Host, target: &Host) {
+/// Waits for [`reaches`], because a link takes a moment to come up.
+async fn wait_reachable(host: &Host, target: &Host) {
     let what = format!("{} to reach {}", host.name(), target.name());
     eventually(DEADLINE, &what, async || {
         Ok(reaches(host, target).then_some(()))
@@ -188,9 +187,8 @@ async fn ready_endpoints(client: &Client) -> anyhow::Result<Vec<String>> {
     Ok(nodes)
 }
 
-/// Guards that the nodes are what the product will meet: addresses and
-/// ports of their own, TLS and authentication, the bare health check, pods that
-/// become Ready and reach their Service.
+/// The nodes behave like real ones: each has its own address, and a kubelet with TLS, authentication and a local
+/// health check. Pods become Ready and reach their Service.
 #[tokio::test]
 async fn nodes_run_pods_behind_a_service() {
     let (control_plane, nodes) = two_nodes().await;
@@ -221,7 +219,7 @@ async fn nodes_run_pods_behind_a_service() {
     });
     assert_eq!(both.await.unwrap(), ["a", "b"]);
 
-    reaches_the_service(&control_plane).await;
+    wait_service_reachable(&control_plane).await;
 
     // Enrolment relies on this: a pod's token names the pod's node.
     let pods: Api<Pod> = Api::namespaced(client.clone(), "default");
@@ -245,7 +243,7 @@ async fn nodes_run_pods_behind_a_service() {
 }
 
 /// From a pod, through CoreDNS and kube-proxy.
-async fn reaches_the_service(control_plane: &ControlPlane) {
+async fn wait_service_reachable(control_plane: &ControlPlane) {
     let script = r#"
         address=$(busybox nslookup -type=a web.default.svc.cluster.local | busybox awk 'named { print $2; exit } /^Name/ { named = 1 }')
         printf 'GET / HTTP/1.0\r\n\r\n' | busybox nc -w 2 "$address" 80
@@ -262,26 +260,26 @@ async fn reaches_the_service(control_plane: &ControlPlane) {
     .unwrap();
 }
 
-/// Guards the distinction that swimlet relies on: a dead host does not respond, a live host whose kubelet died sends
-/// RST, and a frozen kubelet still accepts connections.
+/// swimlet relies on this distinction: a dead host does not respond, a live host whose kubelet died sends RST,
+/// and a frozen kubelet still accepts connections.
 #[tokio::test]
-async fn a_dead_host_is_silent_and_a_living_one_refuses() {
+async fn a_dead_host_is_silent_and_a_live_one_refuses_connections() {
     let (control_plane, nodes) = two_nodes().await;
     let [a, b] = &nodes[..] else {
         unreachable!("two nodes were made")
     };
     let kubelet = Node::KUBELET_PORT;
-    port_comes_to(a.address(), kubelet, Port::Accepts).await;
+    wait_port(a.address(), kubelet, Port::Accepts).await;
 
     a.kubelet().freeze().unwrap();
-    port_comes_to(a.address(), kubelet, Port::Accepts).await;
+    wait_port(a.address(), kubelet, Port::Accepts).await;
     a.kubelet().kill().unwrap();
-    port_comes_to(a.address(), kubelet, Port::Refuses).await;
+    wait_port(a.address(), kubelet, Port::Refuses).await;
     a.restart_kubelet().unwrap();
-    port_comes_to(a.address(), kubelet, Port::Accepts).await;
+    wait_port(a.address(), kubelet, Port::Accepts).await;
 
     b.freeze();
-    port_comes_to(b.address(), kubelet, Port::Accepts).await;
+    wait_port(b.address(), kubelet, Port::Accepts).await;
     assert!(timeout(SILENCE, anonymous_healthz(b)).await.is_err());
     b.thaw();
     assert_eq!(anonymous_healthz(b).await, 401);
@@ -290,7 +288,7 @@ async fn a_dead_host_is_silent_and_a_living_one_refuses() {
     assert_eq!(port(b.address(), kubelet).await, Port::Silent);
     assert!(b.kubelet().is_running());
     b.resume().unwrap();
-    port_comes_to(b.address(), kubelet, Port::Accepts).await;
+    wait_port(b.address(), kubelet, Port::Accepts).await;
 
     let sleeper = b
         .spawn("sleeper", Command::new("sleep").arg("1000"))
@@ -299,18 +297,18 @@ async fn a_dead_host_is_silent_and_a_living_one_refuses() {
     assert!(!sleeper.is_running());
     assert!(!b.kubelet().is_running());
     assert_eq!(port(b.address(), kubelet).await, Port::Silent);
-    controllers_taint(&control_plane, b).await;
+    assert_controllers_taint(&control_plane, b).await;
 
     b.power_on().unwrap();
-    port_comes_to(b.address(), kubelet, Port::Accepts).await;
+    wait_port(b.address(), kubelet, Port::Accepts).await;
     let before = b.kubelet();
     b.reboot().await.unwrap();
     assert!(!before.is_running());
-    port_comes_to(b.address(), kubelet, Port::Accepts).await;
+    wait_port(b.address(), kubelet, Port::Accepts).await;
 }
 
 /// Checks that the controllers run: a node with `Ready=Unknown` is tainted.
-async fn controllers_taint(control_plane: &ControlPlane, node: &Node) {
+async fn assert_controllers_taint(control_plane: &ControlPlane, node: &Node) {
     let nodes: Api<ApiNode> = Api::all(control_plane.client(&User::Admin).await.unwrap());
     let unknown = Patch::Strategic(json!({
         "status": { "conditions": [{ "type": "Ready", "status": "Unknown", "reason": "Test" }] },
@@ -335,21 +333,20 @@ async fn controllers_taint(control_plane: &ControlPlane, node: &Node) {
     .unwrap();
 }
 
-/// Guards that each network fault has its documented effect and can be undone.
 #[tokio::test]
-async fn faults_of_the_network_come_and_go() {
+async fn each_network_fault_takes_effect_and_can_be_undone() {
     let control_plane = ControlPlane::start(Options::namespaces()).await.unwrap();
     let hosts = ["a", "b"].map(|name| control_plane.add_host(name).unwrap());
     let [a, b] = &hosts;
     let switch = control_plane.host();
-    comes_to_reach(a, b).await;
-    comes_to_reach(switch, b).await;
+    wait_reachable(a, b).await;
+    wait_reachable(switch, b).await;
 
     b.block_peers(&[a.address()]).unwrap();
     assert!(!reaches(a, b));
-    comes_to_reach(switch, b).await;
+    wait_reachable(switch, b).await;
     b.clear_firewall().unwrap();
-    comes_to_reach(a, b).await;
+    wait_reachable(a, b).await;
 
     a.block_root_from((b.address(), 9).into()).unwrap();
     assert!(!reaches(a, b));
@@ -358,38 +355,37 @@ async fn faults_of_the_network_come_and_go() {
         .await
         .unwrap();
     a.clear_firewall().unwrap();
-    comes_to_reach(a, b).await;
+    wait_reachable(a, b).await;
 
     for direction in [Direction::In, Direction::Out] {
         b.drop_all_packets(direction).unwrap();
         assert!(!reaches(a, b), "{direction:?}");
         b.clear_firewall().unwrap();
-        comes_to_reach(a, b).await;
+        wait_reachable(a, b).await;
     }
 
     b.block_tcp(9).unwrap();
     assert!(!reaches(a, b));
     b.clear_firewall().unwrap();
-    comes_to_reach(a, b).await;
+    wait_reachable(a, b).await;
 
     b.reject_tcp(9).unwrap();
-    comes_to_reach(a, b).await;
+    wait_reachable(a, b).await;
     b.clear_firewall().unwrap();
 
-    comes_to_reach_by_udp(b).await;
+    wait_reachable_by_udp(b).await;
     b.block_udp(9).unwrap();
     assert!(!udp_reaches(b));
     b.clear_firewall().unwrap();
-    comes_to_reach_by_udp(b).await;
+    wait_reachable_by_udp(b).await;
 
     b.link_down().unwrap();
     assert!(!reaches(a, b));
     b.link_up().unwrap();
-    comes_to_reach(a, b).await;
+    wait_reachable(a, b).await;
 }
 
-/// Guards the tests on a saturated machine: workers cannot starve the control plane, and a slow API
-/// server keeps its connections.
+/// On a saturated machine, workers cannot starve the control plane, and a slow API server keeps its connections.
 #[tokio::test]
 async fn the_only_api_server_has_priority_and_may_stall() {
     /// Longer than three failed health checks.
@@ -418,7 +414,7 @@ async fn the_only_api_server_has_priority_and_may_stall() {
     answer.unwrap();
 }
 
-/// Guards the machine: nothing of a rig survives it.
+/// Dropping a test cluster removes its processes, namespaces and files.
 #[tokio::test]
 async fn nothing_is_left_behind() {
     let before = machine_state();
@@ -449,7 +445,7 @@ async fn nothing_is_left_behind() {
     assert_eq!(command_line.unwrap_or_default(), b"");
     let after = machine_state();
     // A sysctl appears when its kernel module is loaded.
-    for state in before.iter().filter(|it| !it.ends_with("None")) {
+    for state in before.iter().filter(|state| !state.ends_with("None")) {
         assert!(after.contains(state), "{state} became one of {after:?}");
     }
 }
@@ -518,8 +514,7 @@ fn traces_of(rig: &str) -> Vec<String> {
 /// The variable that enables [`victim`]. Its value is the file in which that test reports its rig.
 const VICTIM: &str = "SWIMLET_RIG_VICTIM";
 
-/// Not a guard by itself: the process that [`a_killed_test_leaves_nothing`]
-/// runs and kills.
+/// Not a test: the process that [`a_killed_test_leaves_nothing`] runs and kills.
 #[tokio::test]
 async fn victim() {
     let Some(file) = std::env::var_os(VICTIM) else {
@@ -531,15 +526,14 @@ async fn victim() {
     let mut pids: Vec<_> = processes.iter().map(|process| process.pid()).collect();
     let dns = async || Ok(Some(node.pid_of(&["/coredns"])?));
     pids.push(eventually(DEADLINE, "a container", dns).await.unwrap());
-    let told = json!({ "folder": control_plane.folder(), "pids": pids });
+    let report = json!({ "folder": control_plane.folder(), "pids": pids });
     let unfinished = Path::new(&file).with_extension("new");
-    std::fs::write(&unfinished, told.to_string()).unwrap();
+    std::fs::write(&unfinished, report.to_string()).unwrap();
     std::fs::rename(unfinished, file).unwrap();
     std::future::pending::<()>().await;
 }
 
-/// Guards the machine against a test that is killed: its processes die with
-/// it, and the next rig removes its namespaces and files.
+/// The processes of a killed test die with it, and the next test cluster removes its namespaces and files.
 #[tokio::test]
 async fn a_killed_test_leaves_nothing() {
     let scratch = TempDir::new().unwrap();
@@ -552,19 +546,19 @@ async fn a_killed_test_leaves_nothing() {
         .env(VICTIM, &file)
         .spawn()
         .unwrap();
-    let told = eventually(4 * DEADLINE, "the victim's rig", async || {
+    let report = eventually(4 * DEADLINE, "the victim's rig", async || {
         Ok(Some(std::fs::read(&file)?))
     })
     .await;
-    let told: serde_json::Value = serde_json::from_slice(&told.unwrap()).unwrap();
-    let folder = Path::new(told["folder"].as_str().unwrap());
+    let report: serde_json::Value = serde_json::from_slice(&report.unwrap()).unwrap();
+    let folder = Path::new(report["folder"].as_str().unwrap());
     let rig = folder.file_name().unwrap().to_str().unwrap();
     assert!(folder.exists());
     assert_ne!(traces_of(rig), Vec::<String>::new());
     victim.kill().unwrap();
     victim.wait().unwrap();
 
-    let pids: Vec<_> = told["pids"]
+    let pids: Vec<_> = report["pids"]
         .as_array()
         .unwrap()
         .iter()

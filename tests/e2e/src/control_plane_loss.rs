@@ -29,7 +29,7 @@ const SHORT_PINGS: &[(&str, &str)] = &[
     ("HTTP2_PING_TIMEOUT_SECONDS", "3"),
 ];
 /// For this long after a control-plane node's return, the leader allows for kubelets whose watches have stalled.
-const REST: Duration = Duration::from_secs(55);
+const WATCH_GRACE: Duration = Duration::from_secs(55);
 
 /// How soon kube-proxy notices a dead API server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -190,7 +190,7 @@ impl Series {
     pub async fn revive(&self) {
         self.victim().power_on().unwrap();
         self.world.control_plane.wait_api_servers().await.unwrap();
-        sleep(REST).await;
+        sleep(WATCH_GRACE).await;
         for node in &self.world.nodes {
             self.world.wait_ready(node.name(), "True", None).await;
             self.world.wait_endpoint(node, true).await;
@@ -206,9 +206,9 @@ impl Series {
         let mut index = 0;
         if self.has_swimlet {
             let leader = self.world.leader().await;
-            let fits =
+            let is_suitable =
                 |node: &Node| (node.name() == leader.name()) == leads.includes(Leads::Swimlet);
-            index = self.rotation.iter().position(fits).unwrap();
+            index = self.rotation.iter().position(is_suitable).unwrap();
         }
         let victim = self.rotation.remove(index);
         let survivors = self.rotation.clone();

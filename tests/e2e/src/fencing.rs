@@ -96,8 +96,8 @@ pub async fn wait_fence(client: &Client, node: &str, phase: Phase, words: &str) 
     eventually(2 * SOON, &what, async || {
         let status = fences.get(node).await?.status.unwrap_or_default();
         let text = format!("{}: {}", status.reason, status.message);
-        let fits = status.phase == phase && text.contains(words);
-        ensure!(fits, "the fence is {:?} {text}", status.phase);
+        let matches = status.phase == phase && text.contains(words);
+        ensure!(matches, "the fence is {:?} {text}", status.phase);
         Ok(Some(status))
     })
     .await
@@ -107,7 +107,10 @@ pub async fn wait_fence(client: &Client, node: &str, phase: Phase, words: &str) 
 /// Whether the Node has an `out-of-service` taint.
 #[must_use]
 pub fn is_tainted(node: &k8s_openapi::api::core::v1::Node) -> bool {
-    let mut taints = node.spec.iter().flat_map(|it| it.taints.iter().flatten());
+    let mut taints = node
+        .spec
+        .iter()
+        .flat_map(|spec| spec.taints.iter().flatten());
     taints.any(|taint| taint.key == TAINT)
 }
 
@@ -128,7 +131,7 @@ impl World {
 
     /// Enables the fencer on the aggregators' nodes, with these further Helm values.
     pub async fn install_fencer_with(&self, mut fencer: Value) {
-        let hosts = Vec::from_iter(self.aggregator_nodes().iter().map(|it| it.name()));
+        let hosts = Vec::from_iter(self.aggregator_nodes().iter().map(|node| node.name()));
         fencer["enabled"] = json!(true);
         fencer["secrets"] = json!(["swimlet-fencing", "ipmi"]);
         fencer["agents"] = json!(AGENTS);
@@ -142,7 +145,7 @@ impl World {
     /// Starts both kinds of BMC for the workers on a new host, and stores their credentials.
     pub async fn start_bmcs(&self, host: &str) -> Bmcs {
         let host = self.control_plane.add_host(host).unwrap();
-        let names = self.workers().iter().map(|it| it.name().to_owned());
+        let names = self.workers().iter().map(|node| node.name().to_owned());
         let bmcs = Bmcs::start(&host, 8443, names.collect()).await;
         for node in self.workers() {
             bmcs.start_ipmi(node.name());
@@ -158,7 +161,7 @@ impl World {
         eventually(2 * SOON, "the devices to be checked", async || {
             let policy = policies.get("workers").await?;
             let check = policy.status.and_then(|status| status.fencing);
-            Ok(check.filter(|it| Some(it.observed_generation) == policy.metadata.generation))
+            Ok(check.filter(|check| Some(check.observed_generation) == policy.metadata.generation))
         })
         .await
         .unwrap()

@@ -1,4 +1,4 @@
-//! Finds the Nodes that swimlet has marked since a given time, from the audit log.
+//! Counts swimlet's marks of each Node since a given time, from the audit log.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -53,8 +53,13 @@ impl PowerLoss {
         }
         dying.await.unwrap().unwrap();
         sleep(TAIL).await;
-        let failed = traffic.finish().into_iter().filter(|it| it.failed);
-        let mut failed_requests: Vec<_> = failed.map(|it| it.sent.duration_since(cut)).collect();
+        let failed = traffic
+            .finish()
+            .into_iter()
+            .filter(|request| request.failed);
+        let mut failed_requests: Vec<_> = failed
+            .map(|request| request.sent.duration_since(cut))
+            .collect();
         failed_requests.sort();
         let [unknown, tainted, pod_not_ready, endpoint_gone] = seen.map(Option::unwrap);
         Self {

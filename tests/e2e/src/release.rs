@@ -111,7 +111,8 @@ impl Release {
     pub fn push(&self, registry: &str) -> Result<Self> {
         let readme = fs::read_to_string(self.tree.join("README.md"))?;
         let mut lines = readme.lines();
-        let name = lines.find_map(|it| it.strip_prefix(".ci/image ")?.split_whitespace().next());
+        let name =
+            lines.find_map(|line| line.strip_prefix(".ci/image ")?.split_whitespace().next());
         let image = name
             .context("the README has no `.ci/image`")?
             .replace("REGISTRY", registry);
@@ -230,7 +231,7 @@ fn clear_package_variables(command: &mut Command) {
     for (name, _) in std::env::vars_os() {
         if PACKAGE_VARIABLES
             .iter()
-            .any(|it| name.to_string_lossy().starts_with(it))
+            .any(|prefix| name.to_string_lossy().starts_with(prefix))
         {
             command.env_remove(name);
         }

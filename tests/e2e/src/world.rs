@@ -68,8 +68,8 @@ impl World {
         self.client = self.control_plane.client(&User::Admin).await.unwrap();
     }
 
-    /// Waits until every Node is Ready, every member knows every other and the paths to
-    /// all kubelets, and one aggregator leads.
+    /// Waits until every Node is Ready, every agent sees all other members alive and has reached the kubelets
+    /// that it monitors, and one aggregator leads.
     pub async fn wait_healthy(&self) {
         eventually(
             2 * SOON,
@@ -120,12 +120,12 @@ impl World {
     /// Above that it monitors about ten members, which may include aggregators.
     fn min_monitored_kubelets(&self) -> usize {
         const FULL_MESH: usize = 11;
-        const SURELY: usize = 5;
+        const AT_LEAST: usize = 5;
         let others = self.nodes.len() - 1;
         if self.nodes.len() + AGGREGATORS <= FULL_MESH {
             others
         } else {
-            others.min(SURELY)
+            others.min(AT_LEAST)
         }
     }
 
@@ -219,9 +219,9 @@ impl World {
         let what = format!("{name} to be Ready={status} {}", reason.unwrap_or_default());
         eventually(SOON, &what, async || {
             let ready = self.ready_condition(name).await?;
-            let fits =
+            let matches =
                 ready.status == status && reason.is_none_or(|r| ready.reason.as_deref() == Some(r));
-            anyhow::ensure!(fits, "Ready is {} {:?}", ready.status, ready.reason);
+            anyhow::ensure!(matches, "Ready is {} {:?}", ready.status, ready.reason);
             Ok(Some(ready))
         })
         .await
@@ -246,11 +246,11 @@ impl World {
 
     /// Every write of swimlet to Nodes and Pods in the audit log, except heartbeat requests.
     pub fn node_and_pod_writes(&self) -> Vec<AuditEvent> {
-        self.swimlet_requests(|it| {
-            ["nodes", "pods"].contains(&it.resource.as_str())
-                && is_write(it)
-                && !is_heartbeat_request(it)
-                && !is_node_request(it)
+        self.swimlet_requests(|event| {
+            ["nodes", "pods"].contains(&event.resource.as_str())
+                && is_write(event)
+                && !is_heartbeat_request(event)
+                && !is_node_request(event)
         })
     }
 
@@ -269,7 +269,7 @@ impl World {
         let pod = self.pod(Role::Agent, node).await.unwrap().name_any();
         let requests = self.heartbeat_requests().into_iter();
         requests
-            .filter(|it| it.name == pod && it.code == 200)
+            .filter(|request| request.name == pod && request.code == 200)
             .count()
     }
 
@@ -285,7 +285,7 @@ impl World {
         let account = User::service_account(NAMESPACE, "swimlet-aggregator").username();
         let audit = self
             .control_plane
-            .audit_where(|it| it.user == account && wanted(it));
+            .audit_where(|event| event.user == account && wanted(event));
         audit.unwrap()
     }
 
@@ -324,7 +324,8 @@ impl World {
 
     /// Cuts `nodes` off from all other nodes while `test` runs, and then waits for the mesh to recover.
     pub async fn while_isolated(&self, nodes: &[Node], test: impl Future<Output = ()>) {
-        let is_isolated = |node: &&Node| nodes.iter().any(|it| it.name() == node.name());
+        let is_isolated =
+            |node: &&Node| nodes.iter().any(|isolated| isolated.name() == node.name());
         let others = self.nodes.iter().filter(|node| !is_isolated(node));
         let others: Vec<_> = others.map(|node| node.address()).collect();
         for node in nodes {

@@ -40,9 +40,9 @@ async fn a_release_is_upgraded_to_the_working_tree() {
     ];
     world.helm(current, &upgrade).await;
     // Pausing the roll-out after its first agent keeps both versions in the mesh.
-    upgraded(&world, Role::Agent, 1).await;
+    wait_upgraded(&world, Role::Agent, 1).await;
     set_update_strategy(&world, "OnDelete").await;
-    upgraded(&world, Role::Aggregator, 3).await;
+    wait_upgraded(&world, Role::Aggregator, 3).await;
     for host in world.aggregator_nodes() {
         world.pod(Role::Aggregator, host).await.unwrap();
     }
@@ -52,7 +52,7 @@ async fn a_release_is_upgraded_to_the_working_tree() {
     let old = nodes_running(&world, Role::Agent, &former).await.unwrap();
     let mut workers = (0..3).map(|index| world.victim(index));
     let victim = workers
-        .find(|it| old.iter().any(|name| name == it.name()))
+        .find(|node| old.iter().any(|name| name == node.name()))
         .unwrap();
     let requests = world.heartbeat_requests_to(&victim).await;
     world.cut_power(&victim);
@@ -65,7 +65,7 @@ async fn a_release_is_upgraded_to_the_working_tree() {
 
     let signed = world.metric_sum(SIGNED).await;
     set_update_strategy(&world, "RollingUpdate").await;
-    upgraded(&world, Role::Agent, world.nodes.len()).await;
+    wait_upgraded(&world, Role::Agent, world.nodes.len()).await;
     world.wait_healthy().await;
     let enrolled = (world.metric_sum(SIGNED).await - signed) as usize;
     assert!(
@@ -104,7 +104,7 @@ async fn upgrade_crds(world: &World) {
 }
 
 /// Waits until that many pods of a role have the working tree's image.
-async fn upgraded(world: &World, role: Role, count: usize) {
+async fn wait_upgraded(world: &World, role: Role, count: usize) {
     let what = format!("{count} upgraded {role:?} pods");
     eventually(5 * SOON, &what, async || {
         let nodes = nodes_running(world, role, Release::current()).await?;

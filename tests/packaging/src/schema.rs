@@ -97,7 +97,10 @@ impl Schemas {
         faults: &mut Vec<String>,
     ) {
         for required in schema["required"].as_array().into_iter().flatten() {
-            if !required.as_str().is_some_and(|it| fields.contains_key(it)) {
+            if !required
+                .as_str()
+                .is_some_and(|name| fields.contains_key(name))
+            {
                 faults.push(format!("{path}: {required} is missing"));
             }
         }

@@ -20,7 +20,7 @@ fn listed() -> Vec<(String, String)> {
     let list = read("tests/tiers");
     let lines = list
         .lines()
-        .filter(|it| !it.is_empty() && !it.starts_with('#'));
+        .filter(|line| !line.is_empty() && !line.starts_with('#'));
     let entry = |line: &str| {
         let words: Vec<_> = line.split_whitespace().map(String::from).collect();
         let [tier, _lane, name] = words.try_into().unwrap();
@@ -44,7 +44,7 @@ fn manifests() -> Vec<Table> {
     }
     folders
         .iter()
-        .map(|it| read(it.join("Cargo.toml")).parse().unwrap())
+        .map(|folder| read(folder.join("Cargo.toml")).parse().unwrap())
         .collect()
 }
 
@@ -57,8 +57,8 @@ fn each_target_that_cargo_test_leaves_out_is_listed_once() {
             .and_then(Value::as_array)
             .into_iter()
             .flatten();
-        let off = targets.filter(|it| it.get("test") == Some(&Value::Boolean(false)));
-        left_out.extend(off.map(|it| it["name"].as_str().unwrap().to_owned()));
+        let off = targets.filter(|target| target.get("test") == Some(&Value::Boolean(false)));
+        left_out.extend(off.map(|target| target["name"].as_str().unwrap().to_owned()));
     }
     let mut listed: Vec<_> = listed().into_iter().map(|(_, name)| name).collect();
     left_out.sort();
@@ -79,7 +79,7 @@ fn contributing_names_each_target_under_its_tier() {
         );
         let mut rows = page
             .lines()
-            .filter(|it| it.starts_with(&format!("| {tier} |")));
+            .filter(|line| line.starts_with(&format!("| {tier} |")));
         let is_named = rows.any(|row| row.contains(&format!("`{name}`")));
         assert!(
             is_named,

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use swimlet_cluster::heartbeats::{HEARTBEAT_TOLERATION, request_patch};
 use swimlet_rig::{ControlPlane, User};
 
-use crate::{and, refusal};
+use crate::{merged, refusal};
 use swimlet_fixtures::control_plane::{agent_pod, aggregator, control_plane, make_running};
 use swimlet_fixtures::kube_client::until;
 
@@ -26,17 +26,17 @@ fn with_tolerations(tolerations: &[&Value]) -> Value {
 }
 
 /// Changes that the API server alone would accept, each together with a heartbeat request.
-fn attempts() -> Vec<(&'static str, Value)> {
+fn forbidden_changes() -> Vec<(&'static str, Value)> {
     let [all, heartbeat, other] = &tolerations();
-    let besides = |more: Value| and(with_tolerations(&[all, heartbeat, other]), &more);
+    let besides = |more: Value| merged(with_tolerations(&[all, heartbeat, other]), &more);
     let metadata = |fields: Value| besides(json!({"metadata": fields}));
     let spec = |fields: Value| besides(json!({"spec": fields}));
     let owner = json!({"apiVersion": "v1", "kind": "Node", "name": "b", "uid": "u"});
     let image = json!({"name": "swimlet", "image": "registry.example/other:1"});
-    let evicting = and(other.clone(), &json!({"tolerationSeconds": 0}));
+    let evicting = merged(other.clone(), &json!({"tolerationSeconds": 0}));
     let added = json!({"key": "more", "operator": "Exists"});
-    let twin = and(heartbeat.clone(), &json!({"operator": "Equal"}));
-    let endless = and(heartbeat.clone(), &json!({"tolerationSeconds": null}));
+    let twin = merged(heartbeat.clone(), &json!({"operator": "Equal"}));
+    let endless = merged(heartbeat.clone(), &json!({"tolerationSeconds": null}));
     let lists: [(_, &[&Value]); 5] = [
         ("another toleration", &[all, heartbeat, &evicting]),
         ("a new toleration", &[all, heartbeat, other, &added]),
@@ -64,16 +64,16 @@ async fn an_aggregator_may_change_only_the_heartbeat_toleration_of_agent_pods() 
     let admin = cluster.client(&User::Admin).await.unwrap();
     let admin: Api<Pod> = Api::namespaced(admin, "swimlet-system");
     let [all, heartbeat, other] = &tolerations();
-    let unused = and(heartbeat.clone(), &json!({"tolerationSeconds": 0}));
+    let unused = merged(heartbeat.clone(), &json!({"tolerationSeconds": 0}));
     let pod = |name| {
-        and(
+        merged(
             agent_pod(name, "a"),
             &with_tolerations(&[all, &unused, other]),
         )
     };
     make_running(&admin, pod("agent")).await;
     let labels = json!({"metadata": {"labels": {"app.kubernetes.io/component": "aggregator"}}});
-    make_running(&admin, and(pod("other"), &labels)).await;
+    make_running(&admin, merged(pod("other"), &labels)).await;
 
     let ours = cluster.client(&aggregator()).await.unwrap();
     let pods: Api<Pod> = Api::namespaced(ours.clone(), "swimlet-system");
@@ -89,7 +89,7 @@ async fn an_aggregator_may_change_only_the_heartbeat_toleration_of_agent_pods() 
         "a pod that is no agent",
         pods.patch("other", &params, &request).await,
     )];
-    for (what, patch) in attempts() {
+    for (what, patch) in forbidden_changes() {
         let patch = Patch::Strategic(patch);
         refusals.push(refusal(what, pods.patch("agent", &params, &patch).await));
     }
@@ -116,7 +116,7 @@ async fn shipped_pod(cluster: &ControlPlane, name: &str) -> Value {
     let template = cluster.kubectl(get).await;
     let template = serde_json::from_str(&template).unwrap();
     let place = json!({"metadata": {"name": name}, "spec": {"nodeName": "a"}});
-    and(template, &place)
+    merged(template, &place)
 }
 
 /// Sends a JSON patch as an aggregator; returns the pod's tolerations, or the refusal.

@@ -10,7 +10,7 @@ use swimlet_fixtures::control_plane::{clients, control_plane};
 use swimlet_fixtures::kube_client::{Running, config, decision, until};
 use swimlet_rig::User;
 
-use crate::{and, make_node_and_pod, node, pod, refusal};
+use crate::{make_node_and_pod, merged, node, pod, refusal};
 
 const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 
@@ -40,22 +40,22 @@ fn slice(name: &str, endpoints: usize) -> Value {
     })
 }
 
-fn cleared() -> Value {
+fn not_ready() -> Value {
     json!({"conditions": {"ready": false, "serving": false}})
 }
 
 /// The patch that merges `change` into one of the slice's endpoints.
 fn change_at(slice: &Value, index: usize, change: &Value) -> Value {
     let mut endpoints = slice["endpoints"].clone();
-    endpoints[index] = and(endpoints[index].take(), change);
+    endpoints[index] = merged(endpoints[index].take(), change);
     json!({"endpoints": endpoints})
 }
 
 /// Forbidden changes of a slice whose third endpoint is already out. Most also take the first out.
-fn attempts(slice: &Value) -> Vec<(&'static str, Value)> {
-    let besides = |more: Value| and(change_at(slice, 0, &cleared()), &more);
+fn forbidden_changes(slice: &Value) -> Vec<(&'static str, Value)> {
+    let besides = |more: Value| merged(change_at(slice, 0, &not_ready()), &more);
     let metadata = |metadata: Value| besides(json!({"metadata": metadata}));
-    let also = |more: Value| change_at(slice, 0, &and(cleared(), &more));
+    let also = |more: Value| change_at(slice, 0, &merged(not_ready(), &more));
     let conditions =
         |index, conditions: Value| change_at(slice, index, &json!({"conditions": conditions}));
     let pick = |indexes: &[usize]| {
@@ -161,20 +161,20 @@ async fn an_aggregator_may_only_take_endpoints_out() {
     let admin = cluster.client(&User::Admin).await.unwrap();
     let ours = clients(&cluster).await.main;
     let mut web = slice("web", 3);
-    web["endpoints"] = change_at(&web, 2, &cleared())["endpoints"].take();
+    web["endpoints"] = change_at(&web, 2, &not_ready())["endpoints"].take();
     create(&admin, &web).await;
     until_in_force(&ours, "web").await;
-    for (what, patch) in attempts(&web) {
+    for (what, patch) in forbidden_changes(&web) {
         assert_denied(&ours, "web", what, &patch).await;
         try_patch(&admin, "web", &patch).await.expect(what);
     }
-    try_patch(&ours, "web", &change_at(&web, 0, &cleared()))
+    try_patch(&ours, "web", &change_at(&web, 0, &not_ready()))
         .await
         .unwrap();
 
-    let headless = and(slice("headless", 1), &json!({"ports": null}));
+    let headless = merged(slice("headless", 1), &json!({"ports": null}));
     create(&admin, &headless).await;
-    let patch = change_at(&headless, 0, &cleared());
+    let patch = change_at(&headless, 0, &not_ready());
     try_patch(&ours, "headless", &patch).await.unwrap();
     // The slice of the `kubernetes` Service has no manager.
     for (name, labels) in [
@@ -187,7 +187,7 @@ async fn an_aggregator_may_only_take_endpoints_out() {
         let mut other = slice(name, 1);
         other["metadata"]["labels"] = labels;
         create(&admin, &other).await;
-        assert_denied(&ours, name, name, &change_at(&other, 0, &cleared())).await;
+        assert_denied(&ours, name, name, &change_at(&other, 0, &not_ready())).await;
     }
 
     let slices = Api::<EndpointSlice>::default_namespaced(ours);
@@ -204,7 +204,7 @@ async fn a_slice_of_1000_endpoints_is_confined_and_can_be_marked() {
     let cluster = control_plane().await;
     let admin = cluster.client(&User::Admin).await.unwrap();
     let role = json!({"metadata": {"labels": {"node-role.kubernetes.io/control-plane": ""}}});
-    make_node_and_pod(&admin, and(node(), &role), pod()).await;
+    make_node_and_pod(&admin, merged(node(), &role), pod()).await;
     let (mut other_node, mut other_pod) = (node(), pod());
     other_node["metadata"]["name"] = json!("b");
     other_pod["metadata"]["name"] = json!("q");
@@ -230,13 +230,13 @@ async fn a_slice_of_1000_endpoints_is_confined_and_can_be_marked() {
 
     let ours = clients(&cluster).await;
     until_in_force(&ours.main, "web").await;
-    let moved = and(cleared(), &json!({"addresses": ["10.9.9.9"]}));
+    let moved = merged(not_ready(), &json!({"addresses": ["10.9.9.9"]}));
     for index in [9, 10, 99, 100, 567, 999] {
         let what = format!("address {index}");
         assert_denied(&ours.main, "web", &what, &change_at(&web, index, &moved)).await;
     }
     let all = web["endpoints"].as_array().unwrap().iter();
-    let all = Vec::from_iter(all.map(|endpoint| and(endpoint.clone(), &cleared())));
+    let all = Vec::from_iter(all.map(|endpoint| merged(endpoint.clone(), &not_ready())));
     try_patch(&ours.main, "web", &json!({"endpoints": all}))
         .await
         .unwrap();
@@ -246,7 +246,7 @@ async fn a_slice_of_1000_endpoints_is_confined_and_can_be_marked() {
     kube.last_seen("b").await;
     kube.leads().await;
     kube.write(&decision(&seen)).await;
-    let expected = change_at(&web, 999, &cleared());
+    let expected = change_at(&web, 999, &not_ready());
     let slices = Api::<EndpointSlice>::default_namespaced(admin);
     until("the patch is sent", async || {
         tokio::time::sleep(std::time::Duration::from_millis(500)).await;

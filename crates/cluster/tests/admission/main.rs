@@ -27,8 +27,8 @@ use swimlet_fixtures::control_plane::{aggregator, clients, control_plane};
 use swimlet_fixtures::kube_client::{Running, condition, config, decision, until};
 use swimlet_rig::{ControlPlane, User};
 
-const THEN: &str = "2026-01-02T03:04:05Z";
-const NOW: &str = "2026-01-02T03:05:00Z";
+const BEFORE_FAILURE: &str = "2026-01-02T03:04:05Z";
+const MARK_TIME: &str = "2026-01-02T03:05:00Z";
 
 fn node() -> Value {
     json!({
@@ -42,7 +42,7 @@ fn node() -> Value {
             "conditions": [
                 {"type": "MemoryPressure", "status": "False", "reason": "KubeletHasSufficientMemory"},
                 {"type": "Ready", "status": "True", "reason": "KubeletReady", "message": "as it is",
-                 "lastHeartbeatTime": THEN, "lastTransitionTime": THEN},
+                 "lastHeartbeatTime": BEFORE_FAILURE, "lastTransitionTime": BEFORE_FAILURE},
             ],
             "addresses": [{"type": "InternalIP", "address": "10.0.0.1"}],
             "capacity": {"cpu": "4"},
@@ -54,15 +54,15 @@ fn node() -> Value {
 }
 
 /// The permitted patch that marks a Node.
-fn unknown() -> Value {
+fn node_mark() -> Value {
     json!({"status": {"conditions": [{
         "type": "Ready", "status": "Unknown", "reason": "NodeUnreachableFromPeers", "message": "m",
-        "lastTransitionTime": NOW,
+        "lastTransitionTime": MARK_TIME,
     }]}})
 }
 
 /// Merges `more` into a patch. A `null` deletes that field.
-fn and(mut patch: Value, more: &Value) -> Value {
+fn merged(mut patch: Value, more: &Value) -> Value {
     fn merge(into: &mut Value, more: &Value) {
         match (into, more) {
             (Value::Object(into), Value::Object(more)) => {
@@ -80,7 +80,7 @@ fn and(mut patch: Value, more: &Value) -> Value {
 /// Changes these fields of a patch's Ready condition.
 fn with_ready(mut patch: Value, fields: &Value) -> Value {
     let ready = patch["status"]["conditions"][0].take();
-    patch["status"]["conditions"][0] = and(ready, fields);
+    patch["status"]["conditions"][0] = merged(ready, fields);
     patch
 }
 
@@ -92,9 +92,9 @@ fn with_others(mut patch: Value, others: &[Value]) -> Value {
 }
 
 /// Forbidden changes of a Node outside its conditions.
-fn attempts_on_a_node() -> Vec<(&'static str, Value)> {
+fn forbidden_node_changes() -> Vec<(&'static str, Value)> {
     let owner = json!({"apiVersion": "v1", "kind": "Node", "name": "b", "uid": "u"});
-    let besides = |more: Value| and(unknown(), &more);
+    let besides = |more: Value| merged(node_mark(), &more);
     vec![
         (
             "a label",
@@ -160,9 +160,9 @@ fn attempts_on_a_node() -> Vec<(&'static str, Value)> {
     ]
 }
 
-fn attempts_on_its_conditions() -> Vec<(&'static str, Value)> {
-    let ready = |fields: Value| with_ready(unknown(), &fields);
-    let others = |others: &[Value]| with_others(unknown(), others);
+fn forbidden_condition_changes() -> Vec<(&'static str, Value)> {
+    let ready = |fields: Value| with_ready(node_mark(), &fields);
+    let others = |others: &[Value]| with_others(node_mark(), others);
     vec![
         (
             "another condition",
@@ -178,8 +178,8 @@ fn attempts_on_its_conditions() -> Vec<(&'static str, Value)> {
         ),
         (
             "the order of conditions",
-            and(
-                unknown(),
+            merged(
+                node_mark(),
                 &json!({"status": {
                     "$setElementOrder/conditions": [{"type": "Ready"}, {"type": "MemoryPressure"}],
                 }}),
@@ -198,7 +198,7 @@ fn attempts_on_its_conditions() -> Vec<(&'static str, Value)> {
         ("no reason", ready(json!({"reason": ""}))),
         (
             "a newer heartbeat",
-            ready(json!({"lastHeartbeatTime": NOW})),
+            ready(json!({"lastHeartbeatTime": MARK_TIME})),
         ),
         (
             "an older heartbeat",
@@ -226,25 +226,25 @@ fn pod() -> Value {
             "podIP": "10.1.0.1",
             "podIPs": [{"ip": "10.1.0.1"}],
             "conditions": [
-                {"type": "PodScheduled", "status": "True", "lastTransitionTime": THEN},
+                {"type": "PodScheduled", "status": "True", "lastTransitionTime": BEFORE_FAILURE},
                 {"type": "Ready", "status": "True", "reason": "R", "message": "m",
-                 "lastTransitionTime": THEN},
+                 "lastTransitionTime": BEFORE_FAILURE},
             ],
         },
     })
 }
 
 /// The permitted patch that marks a pod.
-fn unready() -> Value {
+fn pod_mark() -> Value {
     json!({"status": {"conditions": [
-        {"type": "Ready", "status": "False", "lastTransitionTime": NOW},
+        {"type": "Ready", "status": "False", "lastTransitionTime": MARK_TIME},
     ]}})
 }
 
-fn attempts_on_a_pod() -> Vec<(&'static str, Value)> {
-    let besides = |more: Value| and(unready(), &more);
-    let ready = |fields: Value| with_ready(unready(), &fields);
-    let others = |others: &[Value]| with_others(unready(), others);
+fn forbidden_pod_changes() -> Vec<(&'static str, Value)> {
+    let besides = |more: Value| merged(pod_mark(), &more);
+    let ready = |fields: Value| with_ready(pod_mark(), &fields);
+    let others = |others: &[Value]| with_others(pod_mark(), others);
     let waiting =
         json!([{"name": "c", "image": "i", "imageID": "", "ready": false, "restartCount": 1}]);
     vec![
@@ -298,7 +298,7 @@ fn attempts_on_a_pod() -> Vec<(&'static str, Value)> {
         ("Ready is Unknown", ready(json!({"status": "Unknown"}))),
         ("Ready's reason", ready(json!({"reason": "Other"}))),
         ("Ready's message", ready(json!({"message": "other"}))),
-        ("Ready's probe", ready(json!({"lastProbeTime": NOW}))),
+        ("Ready's probe", ready(json!({"lastProbeTime": MARK_TIME}))),
     ]
 }
 
@@ -344,9 +344,9 @@ async fn an_aggregator_cannot_change_any_other_field_of_a_node_or_pod() {
     let (node, pod) = (nodes.get("a").await.unwrap(), pods.get("p").await.unwrap());
     let params = PatchParams::default();
 
-    let attempts = attempts_on_a_node()
+    let attempts = forbidden_node_changes()
         .into_iter()
-        .chain(attempts_on_its_conditions());
+        .chain(forbidden_condition_changes());
     for (what, patch) in attempts {
         let patch = Patch::Strategic(patch);
         let refused = refusal(what, nodes.patch_status("a", &params, &patch).await);
@@ -357,7 +357,7 @@ async fn an_aggregator_cannot_change_any_other_field_of_a_node_or_pod() {
         );
     }
     // A merge patch replaces the whole list of conditions.
-    let merge = Patch::Merge(unknown());
+    let merge = Patch::Merge(node_mark());
     let refused = refusal(
         "all conditions",
         nodes.patch_status("a", &params, &merge).await,
@@ -365,7 +365,7 @@ async fn an_aggregator_cannot_change_any_other_field_of_a_node_or_pod() {
     assert!(refused.message.contains("swimlet-nodes"), "{refused:?}");
     assert_eq!(nodes.get("a").await.unwrap(), node);
 
-    for (what, patch) in attempts_on_a_pod() {
+    for (what, patch) in forbidden_pod_changes() {
         let patch = Patch::Strategic(patch);
         let refused = refusal(what, pods.patch_status("p", &params, &patch).await);
         assert_eq!(refused.code, 403, "{what}: {refused:?}");
@@ -377,11 +377,11 @@ async fn an_aggregator_cannot_change_any_other_field_of_a_node_or_pod() {
     assert_eq!(pods.get("p").await.unwrap(), pod);
     assert_denied_by_rbac(&ours).await;
 
-    let unready = Patch::Strategic(unready());
+    let unready = Patch::Strategic(pod_mark());
     pods.patch_status("p", &params, &unready).await.unwrap();
-    let unknown = Patch::Strategic(unknown());
+    let unknown = Patch::Strategic(node_mark());
     nodes.patch_status("a", &params, &unknown).await.unwrap();
-    let again = and(self::unknown(), &json!({}));
+    let again = merged(node_mark(), &json!({}));
     let again = Patch::Strategic(with_ready(again, &json!({"message": "another"})));
     refusal(
         "an existing Unknown",
@@ -415,7 +415,7 @@ async fn assert_denied_by_rbac(ours: &Client) {
 /// Asserts that the policies do not restrict a kubelet or an administrator.
 async fn assert_others_are_unrestricted(cluster: &ControlPlane) {
     let heartbeat = json!({"status": {"capacity": {"cpu": "8"}, "conditions": [
-        {"type": "Ready", "status": "True", "reason": "KubeletReady", "lastHeartbeatTime": NOW},
+        {"type": "Ready", "status": "True", "reason": "KubeletReady", "lastHeartbeatTime": MARK_TIME},
     ]}});
     for user in [User::node("a"), User::Admin] {
         let nodes: Api<Node> = Api::all(cluster.client(&user).await.unwrap());
@@ -485,7 +485,7 @@ fn large_node() -> Value {
         let condition = json!({
             "type": format!("Problem{index}"), "status": "False", "reason": "NoProblem",
             "message": "node-problem-detector has seen nothing of this kind, and says so at length",
-            "lastHeartbeatTime": THEN, "lastTransitionTime": THEN,
+            "lastHeartbeatTime": BEFORE_FAILURE, "lastTransitionTime": BEFORE_FAILURE,
         });
         node["status"]["conditions"]
             .as_array_mut()
@@ -508,7 +508,7 @@ fn large_pod() -> Value {
         .iter()
         .map(|name| {
             json!({"name": name, "image": "registry.example/a:1", "imageID": "sha256:0",
-                   "ready": true, "restartCount": 0, "state": {"running": {"startedAt": THEN}}})
+                   "ready": true, "restartCount": 0, "state": {"running": {"startedAt": BEFORE_FAILURE}}})
         })
         .collect();
     pod["spec"]["containers"] = json!(containers);

@@ -7,7 +7,7 @@ use swimlet_cluster::heartbeats::node_request_patch;
 use swimlet_fixtures::control_plane::{aggregator, control_plane};
 use swimlet_rig::User;
 
-use super::{NOW, and, node, refusal, unknown};
+use super::{MARK_TIME, merged, node, node_mark, refusal};
 
 #[tokio::test]
 async fn a_request_sets_only_its_own_value_and_only_on_a_node_that_is_not_marked() {
@@ -17,7 +17,7 @@ async fn a_request_sets_only_its_own_value_and_only_on_a_node_that_is_not_marked
     let params = PatchParams::default();
     for (name, version) in [("a", "v1.30.3"), ("b", "v1.34.3+k3s1")] {
         let info = json!({"kubeletVersion": version, "kernelVersion": "6.1"});
-        let node = and(
+        let node = merged(
             node(),
             &json!({"metadata": {"name": name}, "status": {"nodeInfo": info}}),
         );
@@ -29,13 +29,13 @@ async fn a_request_sets_only_its_own_value_and_only_on_a_node_that_is_not_marked
         };
 
         let request = node_request_patch(version);
-        let with = |more: Value| and(request.clone(), &more);
+        let with = |more: Value| merged(request.clone(), &more);
         let with_info = |info: Value| with(json!({"status": {"nodeInfo": info}}));
         for (what, attempt) in [
             ("another value", node_request_patch("v9.9.9")),
             (
                 "the kubelet's version",
-                and(
+                merged(
                     node_request_patch("v9.9.9"),
                     &json!({"status": {"nodeInfo": {"kubeletVersion": "v9.9.9"}}}),
                 ),
@@ -49,7 +49,7 @@ async fn a_request_sets_only_its_own_value_and_only_on_a_node_that_is_not_marked
                 "a label",
                 with(json!({"metadata": {"labels": {"team": "y"}}})),
             ),
-            ("Ready too", with(unknown())),
+            ("Ready too", with(node_mark())),
         ] {
             let refused = refusal(what, patch(attempt).await);
             assert!(
@@ -61,9 +61,9 @@ async fn a_request_sets_only_its_own_value_and_only_on_a_node_that_is_not_marked
 
         // The open request neither blocks the mark, nor lets other changes pass as a repeat of it.
         let heartbeat =
-            json!({"status": {"conditions": [{"type": "Ready", "lastHeartbeatTime": NOW}]}});
+            json!({"status": {"conditions": [{"type": "Ready", "lastHeartbeatTime": MARK_TIME}]}});
         refusal("the heartbeat", patch(heartbeat).await);
-        patch(unknown()).await.unwrap();
+        patch(node_mark()).await.unwrap();
         let reset = Patch::Merge(json!({"status": {"nodeInfo": {"kubeProxyVersion": ""}}}));
         admin.patch_status(name, &params, &reset).await.unwrap();
         refusal("a marked Node", patch(request).await);

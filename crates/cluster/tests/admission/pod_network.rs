@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use swimlet_fixtures::control_plane::{aggregator, control_plane};
 use swimlet_rig::User;
 
-use super::{make_node_and_pod, node, pod, refusal, unknown, with_others};
+use super::{make_node_and_pod, node, node_mark, pod, refusal, with_others};
 
 fn condition(status: &str, reason: &str) -> Value {
     json!({"type": "PodNetworkUnhealthy", "status": status, "reason": reason})
@@ -38,7 +38,7 @@ async fn the_pod_network_condition_is_allowed_only_on_its_own() {
         ("Ready with it", patch(&[own(), other("Ready", "False")])),
         (
             "Unknown with it",
-            Patch::Strategic(with_others(unknown(), &[own()])),
+            Patch::Strategic(with_others(node_mark(), &[own()])),
         ),
         (
             "the CNI's condition",
@@ -65,5 +65,5 @@ async fn the_pod_network_condition_is_allowed_only_on_its_own() {
         write(patch(&[other("Ready", "False")])).await,
     );
     // The condition does not get in the way of marking the node.
-    write(Patch::Strategic(unknown())).await.unwrap();
+    write(Patch::Strategic(node_mark())).await.unwrap();
 }

@@ -7,7 +7,7 @@ use swimlet_fixtures::kube_client::until;
 use swimlet_policy::NodeLivenessPolicy;
 use swimlet_rig::User;
 
-use crate::{NOW, refusal};
+use crate::{MARK_TIME, refusal};
 
 #[tokio::test]
 async fn an_aggregator_cannot_write_the_fencing_status() {
@@ -25,7 +25,7 @@ async fn an_aggregator_cannot_write_the_fencing_status() {
     let write = async |status: &Value| ours.patch_status("p", &dry_run, &patch(status)).await;
     let problem = json!({"node": "a", "method": "m", "reason": "WrongMachine", "message": ""});
     let checked = json!({"fencing": {
-        "observedGeneration": 1, "lastCheckTime": NOW, "healthyDevices": 0, "problems": [problem],
+        "observedGeneration": 1, "lastCheckTime": MARK_TIME, "healthyDevices": 0, "problems": [problem],
     }});
     until("the policy is in force", async || {
         write(&checked).await.is_err()

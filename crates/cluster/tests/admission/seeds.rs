@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::and;
+use crate::merged;
 
 const NAMESPACE: &str = "swimlet-system";
 const NAME: &str = "swimlet-ca";
@@ -51,7 +51,7 @@ async fn the_seeds_follow_the_aggregators_pods_and_are_restored() {
         ),
     ] {
         let place = json!({"metadata": {"name": name}, "spec": {"nodeName": name}});
-        make_running(&pods, and(template.clone(), &place)).await;
+        make_running(&pods, merged(template.clone(), &place)).await;
         let status = json!({"status": {"phase": phase, "podIP": ips[0]["ip"], "podIPs": ips}});
         let status = Patch::Merge(status);
         pods.patch_status(name, &params, &status).await.unwrap();

@@ -62,7 +62,7 @@ impl Cluster {
     }
 
     /// Marks "a", and returns when its endpoint pass waits for this request.
-    async fn fail_until(&self, verb: Verb, resource: &str) -> (Running, Decision, Hold) {
+    async fn mark_until_request(&self, verb: Verb, resource: &str) -> (Running, Decision, Hold) {
         let (mut kube, seen) = self.leader().await;
         let mut hold = self.server.hold(request_to(verb, resource));
         let failed = decision(&seen);
@@ -126,7 +126,7 @@ impl Cluster {
     }
 
     /// Returns the nodes of the slice's endpoints that are ready or serving.
-    async fn in_use(&self, slice: &str) -> Vec<String> {
+    async fn nodes_in_use(&self, slice: &str) -> Vec<String> {
         let mut endpoints = self.slices().get(slice).await.unwrap().endpoints;
         endpoints.retain(|endpoint| {
             let conditions = endpoint.conditions.as_ref().unwrap();
@@ -138,7 +138,7 @@ impl Cluster {
 
     async fn until_web_has_only_b(&self) {
         until("the endpoint is marked", async || {
-            self.in_use("web").await == ["b"]
+            self.nodes_in_use("web").await == ["b"]
         })
         .await;
     }
@@ -199,13 +199,15 @@ pub(crate) async fn services_that_must_keep_the_endpoint_are_skipped(server: Ser
     cluster.until_web_has_only_b().await;
     tokio::time::sleep(QUIET).await;
     for name in ["published", "local", "foreign", "deleted"] {
-        assert_eq!(cluster.in_use(name).await, ["b", "a"], "{name}");
+        assert_eq!(cluster.nodes_in_use(name).await, ["b", "a"], "{name}");
     }
-    assert_eq!(cluster.in_use("last").await, ["a"]);
+    assert_eq!(cluster.nodes_in_use("last").await, ["a"]);
 }
 
 /// The worker's endpoint stays ready, because no controller runs. It cannot take the traffic.
-pub(crate) async fn a_worker_costs_no_request_and_its_endpoint_is_no_substitute(server: Server) {
+pub(crate) async fn a_failed_worker_causes_no_slice_request_and_does_not_count_as_a_live_endpoint(
+    server: Server,
+) {
     let cluster = Cluster::of(server).await;
     cluster.service("both-fail", json!({})).await;
     cluster
@@ -227,16 +229,16 @@ pub(crate) async fn a_worker_costs_no_request_and_its_endpoint_is_no_substitute(
 
     kube.write(&decision(&seen)).await;
     until("the endpoint is marked", async || {
-        cluster.in_use("split").await == ["c"]
+        cluster.nodes_in_use("split").await == ["c"]
     })
     .await;
     tokio::time::sleep(QUIET).await;
-    assert_eq!(cluster.in_use("both-fail").await, ["c", "a"]);
+    assert_eq!(cluster.nodes_in_use("both-fail").await, ["c", "a"]);
 }
 
 pub(crate) async fn a_controller_that_is_faster_leaves_nothing_to_write(server: Server) {
     let cluster = Cluster::of(server).await;
-    let (_kube, _, hold) = cluster.fail_until(Verb::List, SLICES).await;
+    let (_kube, _, hold) = cluster.mark_until_request(Verb::List, SLICES).await;
     let mut slice = cluster.slice("web", &["b", "a"]).await;
     slice["endpoints"][1]["conditions"] = json!({"ready": false, "serving": false});
     cluster.set_endpoints("web", &slice["endpoints"]).await;
@@ -247,7 +249,7 @@ pub(crate) async fn a_controller_that_is_faster_leaves_nothing_to_write(server: 
 /// Without its precondition, the patch would hit the live pod that has moved to its index.
 pub(crate) async fn a_slice_that_changes_meanwhile_is_read_again(server: Server) {
     let cluster = Cluster::of(server).await;
-    let (_kube, _, hold) = cluster.fail_until(Verb::Patch, SLICES).await;
+    let (_kube, _, hold) = cluster.mark_until_request(Verb::Patch, SLICES).await;
     let swapped = cluster.slice("web", &["a", "b"]).await;
     cluster.set_endpoints("web", &swapped["endpoints"]).await;
     hold.release();
@@ -256,7 +258,7 @@ pub(crate) async fn a_slice_that_changes_meanwhile_is_read_again(server: Server)
 
 pub(crate) async fn a_pod_that_is_ready_again_keeps_its_endpoint(server: Server) {
     let cluster = Cluster::of(server).await;
-    let (_kube, _, hold) = cluster.fail_until(Verb::Get, "services").await;
+    let (_kube, _, hold) = cluster.mark_until_request(Verb::Get, "services").await;
     let ready = json!({"status": {"conditions": [{"type": "Ready", "status": "True"}]}});
     let pods = Api::<Pod>::default_namespaced(cluster.client.clone());
     let (params, ready) = (PatchParams::default(), Patch::Strategic(ready));
@@ -266,7 +268,7 @@ pub(crate) async fn a_pod_that_is_ready_again_keeps_its_endpoint(server: Server)
 
 pub(crate) async fn an_alive_verdict_stops_the_marking(server: Server) {
     let cluster = Cluster::of(server).await;
-    let (kube, failed, hold) = cluster.fail_until(Verb::Get, "services").await;
+    let (kube, failed, hold) = cluster.mark_until_request(Verb::Get, "services").await;
     let alive = Decision {
         verdict: Verdict::Alive,
         ..failed
@@ -278,7 +280,7 @@ pub(crate) async fn an_alive_verdict_stops_the_marking(server: Server) {
 pub(crate) async fn a_heartbeat_that_the_watch_has_not_seen_stops_the_marking(server: Server) {
     let cluster = Cluster::of(server).await;
     let _watch = cluster.server.hold(request_to(Verb::Watch, "nodes"));
-    let (_kube, _, hold) = cluster.fail_until(Verb::List, SLICES).await;
+    let (_kube, _, hold) = cluster.mark_until_request(Verb::List, SLICES).await;
     let now = "2030-01-01T00:00:00Z";
     set_ready(&cluster.client, "a", "True", "KubeletReady", now).await;
     cluster.assert_no_patch_follows(hold).await;
@@ -286,7 +288,7 @@ pub(crate) async fn a_heartbeat_that_the_watch_has_not_seen_stops_the_marking(se
 
 pub(crate) async fn endpoints_wait_for_the_end_of_a_pause(server: Server) {
     let cluster = Cluster::of(server).await;
-    let (kube, _, hold) = cluster.fail_until(Verb::Get, "services").await;
+    let (kube, _, hold) = cluster.mark_until_request(Verb::Get, "services").await;
     pause(&cluster.client, Some("a drill")).await;
     until("it is paused", async || kube.handle.pause().is_some()).await;
     cluster.assert_no_patch_follows(hold).await;
@@ -296,7 +298,7 @@ pub(crate) async fn endpoints_wait_for_the_end_of_a_pause(server: Server) {
 
 pub(crate) async fn endpoints_wait_for_the_end_of_a_hold(server: Server) {
     let cluster = Cluster::of(server).await;
-    let (_kube, _, hold) = cluster.fail_until(Verb::List, SLICES).await;
+    let (_kube, _, hold) = cluster.mark_until_request(Verb::List, SLICES).await;
     annotate(&cluster.client, "a", json!({"swimlet.dev/hold": "repair"})).await;
     cluster.assert_no_patch_follows(hold).await;
     annotate(&cluster.client, "a", json!({"swimlet.dev/hold": null})).await;
@@ -334,7 +336,7 @@ pub(crate) async fn endpoints_do_not_wait_for_a_delayed_node_mark(server: Server
         .await;
     until("the endpoint is marked", async || {
         kube.handle.confirm_pod_marks(|_| true);
-        cluster.in_use("web").await == ["b"]
+        cluster.nodes_in_use("web").await == ["b"]
     })
     .await;
     assert_eq!(ready_status(&cluster.client, "Node", "a").await, "True");

@@ -54,7 +54,7 @@ fn request(pod: &AgentPod) -> HeartbeatRequest {
     }
 }
 
-async fn fails(kube: &mut Running, request: HeartbeatRequest) {
+async fn assert_request_fails(kube: &mut Running, request: HeartbeatRequest) {
     kube.handle.request_heartbeat(request).unwrap();
     next_failure(kube).await;
 }
@@ -114,7 +114,7 @@ pub(crate) async fn a_request_for_an_outdated_pod_changes_nothing(server: Server
     let (mut kube, pod) = leader(&server).await;
     let mut stale = request(&pod);
     stale.generation += 1;
-    fails(&mut kube, stale).await;
+    assert_request_fails(&mut kube, stale).await;
     assert_eq!(generation(&server).await, Some(1));
 
     // The pod is replaced while the patch is in flight.
@@ -140,7 +140,7 @@ pub(crate) async fn a_request_that_is_denied_or_undone_fails(server: Server) {
         Answer::json(StatusCode::OK, &undone),
     ] {
         server.answer_next(1, request_to(Verb::Patch, "pods"), answer);
-        fails(&mut kube, request(&pod)).await;
+        assert_request_fails(&mut kube, request(&pod)).await;
     }
     assert_eq!(generation(&server).await, Some(1), "a request was retried");
 }
@@ -207,7 +207,7 @@ pub(crate) async fn a_request_that_is_always_aborted_fails_after_four_repeats(se
     };
     tokio::select! {
         () = abort_each => {}
-        () = fails(&mut kube, request(&pod)) => {}
+        () = assert_request_fails(&mut kube, request(&pod)) => {}
     }
     assert!((2..=5).contains(&aborted), "{aborted} copies were sent");
     for copy in copies {
@@ -223,7 +223,7 @@ pub(crate) async fn a_pause_stops_requests(server: Server) {
     let paused = leases.patch("swimlet-aggregator", &params, &pause).await;
     paused.unwrap();
     until("it is paused", async || kube.handle.pause().is_some()).await;
-    fails(&mut kube, request(&pod)).await;
+    assert_request_fails(&mut kube, request(&pod)).await;
     assert!(our_requests(&server, "pods", "", Verb::Patch).is_empty());
 }
 
@@ -233,7 +233,7 @@ pub(crate) async fn a_follower_watches_and_sends_no_request(server: Server) {
     let config = config("agg-1", Mode::Observe);
     let mut follower = Running::with_heartbeats(clients, config, HeartbeatRequests::Always);
     assert_eq!(next_pod(&mut follower, "a").await.as_ref(), Some(&pod));
-    fails(&mut follower, request(&pod)).await;
+    assert_request_fails(&mut follower, request(&pod)).await;
     assert!(our_requests(&server, "pods", "", Verb::Patch).is_empty());
 }
 
@@ -281,7 +281,7 @@ pub(crate) async fn a_terminal_or_foreign_pod_is_no_agent_pod(server: Server) {
     let failed = json!({"phase": "Failed", "observedGeneration": 1});
     set_status(&server, "agent-a", failed).await;
     assert_eq!(next_pod(&mut kube, "a").await, None);
-    fails(&mut kube, request(&pod)).await;
+    assert_request_fails(&mut kube, request(&pod)).await;
     assert!(our_requests(&server, "pods", "", Verb::Patch).is_empty());
 }
 

@@ -112,14 +112,14 @@ const CASES: &[Case] = cases! {
     mode_switch {
         observe_stops_a_mark_in_flight_and_enforce_resumes,
         observe_stops_the_pods_of_a_marked_node,
-        a_typo_observes_a_failed_read_changes_nothing_and_policies_stay,
+        an_invalid_mode_means_observe_and_a_failed_read_changes_nothing,
         an_aggregator_that_started_in_observe_mode_stays_there,
     }
     endpoints {
         a_mode_switch_stops_a_pass_that_has_begun,
         only_the_conditions_of_a_marked_pods_endpoint_change,
         services_that_must_keep_the_endpoint_are_skipped,
-        a_worker_costs_no_request_and_its_endpoint_is_no_substitute,
+        a_failed_worker_causes_no_slice_request_and_does_not_count_as_a_live_endpoint,
         a_controller_that_is_faster_leaves_nothing_to_write,
         a_slice_that_changes_meanwhile_is_read_again,
         a_pod_that_is_ready_again_keeps_its_endpoint,
@@ -151,7 +151,7 @@ const CASES: &[Case] = cases! {
     }
     node_requests {
         a_request_changes_one_field_and_its_reset_is_reported,
-        a_request_fails_if_the_node_changes_or_may_not_be_asked,
+        a_request_fails_if_the_node_changes_or_is_not_eligible,
         requests_are_off_in_observe_mode_and_by_the_setting,
         a_pod_that_does_not_run_is_reported_with_its_state,
     }

@@ -70,7 +70,12 @@ async fn with_shipped_selectors(server: Server, pods: &[&str]) -> Setup {
 }
 
 /// Sets or removes the pod's CloudNativePG role, and its annotation.
-async fn describe(setup: &Setup, pod: &str, role: Option<&str>, waits: Option<&str>) {
+async fn set_role_and_annotation(
+    setup: &Setup,
+    pod: &str,
+    role: Option<&str>,
+    waits: Option<&str>,
+) {
     let patch = json!({"metadata": {
         "labels": {"cnpg.io/podRole": role},
         "annotations": {"swimlet.dev/wait-for-node": waits},
@@ -89,7 +94,7 @@ pub(crate) async fn the_watch_follows_the_pods_that_delay_their_node(server: Ser
         (Some("instance"), Some("true"), &on_a),
         (None, Some("true"), &WaitingPods::default()),
     ] {
-        describe(&setup, "pg", role, waits).await;
+        set_role_and_annotation(&setup, "pg", role, waits).await;
         until(&format!("it reports {expected:?}"), async || {
             **setup.kube.waiting_pods.borrow() == *expected
         })
@@ -99,9 +104,9 @@ pub(crate) async fn the_watch_follows_the_pods_that_delay_their_node(server: Ser
 
 pub(crate) async fn annotated_and_selected_pods_wait_for_the_node(server: Server) {
     let mut setup = with_shipped_selectors(server, &["db", "pg", "web"]).await;
-    describe(&setup, "db", None, Some("true")).await;
-    describe(&setup, "pg", Some("instance"), None).await;
-    describe(&setup, "web", Some("instance"), Some("false")).await;
+    set_role_and_annotation(&setup, "db", None, Some("true")).await;
+    set_role_and_annotation(&setup, "pg", Some("instance"), None).await;
+    set_role_and_annotation(&setup, "web", Some("instance"), Some("false")).await;
     let early = pods_only(&mut setup).await;
     setup
         .kube
@@ -125,7 +130,7 @@ pub(crate) async fn annotated_and_selected_pods_wait_for_the_node(server: Server
 }
 
 /// Calls `interrupt` after the writer has accepted the decision, and before the pods are listed.
-async fn marks_no_pod(server: Server, interrupt: impl AsyncFnOnce(&Setup)) {
+async fn assert_marks_no_pod(server: Server, interrupt: impl AsyncFnOnce(&Setup)) {
     let mut setup = Setup::of(server, Mode::Enforce, &["web"]).await;
     let decision = pods_only(&mut setup).await;
     let mut hold = setup.server.hold(pod_marker_list());
@@ -146,7 +151,7 @@ async fn marks_no_pod(server: Server, interrupt: impl AsyncFnOnce(&Setup)) {
 }
 
 pub(crate) async fn a_lease_renewal_stops_the_marking(server: Server) {
-    marks_no_pod(server, async |setup| {
+    assert_marks_no_pod(server, async |setup| {
         let leases = Api::<Lease>::namespaced(setup.client.clone(), "kube-node-lease");
         let renewal = json!({"spec": {"renewTime": "2030-01-01T00:00:00.000000Z"}});
         let (params, patch) = (PatchParams::default(), Patch::Merge(renewal));
@@ -156,7 +161,7 @@ pub(crate) async fn a_lease_renewal_stops_the_marking(server: Server) {
 }
 
 pub(crate) async fn a_status_report_stops_the_marking(server: Server) {
-    marks_no_pod(server, async |setup| {
+    assert_marks_no_pod(server, async |setup| {
         let heartbeat = "2030-01-01T00:00:00Z";
         set_ready(&setup.client, "a", "True", "KubeletReady", heartbeat).await;
     })
@@ -164,7 +169,7 @@ pub(crate) async fn a_status_report_stops_the_marking(server: Server) {
 }
 
 pub(crate) async fn a_withdrawal_stops_the_marking(server: Server) {
-    marks_no_pod(server, async |setup| {
+    assert_marks_no_pod(server, async |setup| {
         let withheld = Decision {
             verdict: Verdict::Withheld,
             ..decision(&setup.seen)
@@ -175,7 +180,7 @@ pub(crate) async fn a_withdrawal_stops_the_marking(server: Server) {
 }
 
 pub(crate) async fn the_marking_stops_unless_the_judge_confirms_it(server: Server) {
-    marks_no_pod(server, async |setup| {
+    assert_marks_no_pod(server, async |setup| {
         setup.kube.handle.confirm_pod_marks(|_| false);
     })
     .await;

@@ -43,7 +43,7 @@ pub(crate) async fn prepare(server: &Server, mode: &str) -> Hold {
 
 pub(crate) async fn switch(kube: &Running, poll: Hold) {
     poll.release();
-    until("the judge is told", async || {
+    until("the judge has the new mode", async || {
         !kube.handle.take_policy_changes().is_empty()
     })
     .await;
@@ -103,7 +103,7 @@ pub(crate) async fn observe_stops_the_pods_of_a_marked_node(server: Server) {
     );
 }
 
-pub(crate) async fn a_typo_observes_a_failed_read_changes_nothing_and_policies_stay(
+pub(crate) async fn an_invalid_mode_means_observe_and_a_failed_read_changes_nothing(
     server: Server,
 ) {
     dead_node(&server, "a", &[]).await;

@@ -53,14 +53,14 @@ fn send(kube: &Running, node: &NodeRef) {
     kube.handle.router().send_from(|| request.take());
 }
 
-async fn fails(kube: &Running) {
+async fn until_request_fails(kube: &Running) {
     until("the failure", async || {
         !kube.handle.router().take_failed().is_empty()
     })
     .await;
 }
 
-async fn shows(kube: &Running, node: &NodeRef, route: NodeRoute) {
+async fn until_route_is(kube: &Running, node: &NodeRef, route: NodeRoute) {
     until("the route", async || {
         kube.handle.router().routes(&node.name).node == route
     })
@@ -74,14 +74,14 @@ pub(crate) async fn a_request_changes_one_field_and_its_reset_is_reported(server
     let mut expected = status(&server).await;
     expected["nodeInfo"]["kubeProxyVersion"] = json!("v1.30.3+k3s1.swimlet");
     send(&kube, &node);
-    shows(&kube, &node, NodeRoute::Requested).await;
+    until_route_is(&kube, &node, NodeRoute::Requested).await;
     assert_eq!(status(&server).await, expected);
     set_info(&server, json!({"kubeProxyVersion": ""})).await;
-    shows(&kube, &node, NodeRoute::Idle).await;
+    until_route_is(&kube, &node, NodeRoute::Idle).await;
     assert_eq!(kube.handle.router().take_failed(), []);
 }
 
-pub(crate) async fn a_request_fails_if_the_node_changes_or_may_not_be_asked(server: Server) {
+pub(crate) async fn a_request_fails_if_the_node_changes_or_is_not_eligible(server: Server) {
     dead_node(&server, "a", &[]).await;
     let (kube, node) = leader(&server, Mode::Enforce, true).await;
     let before = status(&server).await["nodeInfo"].take();
@@ -91,7 +91,7 @@ pub(crate) async fn a_request_fails_if_the_node_changes_or_may_not_be_asked(serv
         ..node.clone()
     };
     send(&kube, &replaced);
-    fails(&kube).await;
+    until_request_fails(&kube).await;
 
     // The hold begins while the patch is in flight, and then stands.
     let mut patch = server.hold(request_to(Verb::Patch, "nodes"));
@@ -99,14 +99,14 @@ pub(crate) async fn a_request_fails_if_the_node_changes_or_may_not_be_asked(serv
     reached(&mut patch).await;
     annotate(&server, json!({HOLD_ANNOTATION: "maintenance"})).await;
     patch.release();
-    fails(&kube).await;
+    until_request_fails(&kube).await;
     send(&kube, &node);
-    fails(&kube).await;
+    until_request_fails(&kube).await;
 
     annotate(&server, json!({HOLD_ANNOTATION: null})).await;
     set_unknown(&server.client().unwrap(), "a", "NodeStatusUnknown").await;
     send(&kube, &node);
-    fails(&kube).await;
+    until_request_fails(&kube).await;
     assert_eq!(status(&server).await["nodeInfo"], before);
 }
 

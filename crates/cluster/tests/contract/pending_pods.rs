@@ -18,14 +18,18 @@ use crate::support::{
 };
 use swimlet_fixtures::kube_client::{Running, decision, until};
 
-const OURS: &str = "NodeUnreachableFromPeers";
-const IN_TREE: &str = "NodeStatusUnknown";
+const SWIMLET_REASON: &str = "NodeUnreachableFromPeers";
+const KUBERNETES_REASON: &str = "NodeStatusUnknown";
 
 pub(crate) async fn pods_under_another_writers_unknown_are_marked_only_if_it_is_unreachable(
     server: Server,
 ) {
     let client = server.client().unwrap();
-    for (node, reason) in [("a", IN_TREE), ("b", IN_TREE), ("c", "SetByAnotherTool")] {
+    for (node, reason) in [
+        ("a", KUBERNETES_REASON),
+        ("b", KUBERNETES_REASON),
+        ("c", "SetByAnotherTool"),
+    ] {
         dead_node(&server, node, &[&format!("web-{node}")]).await;
         set_unknown(&client, node, reason).await;
     }
@@ -39,7 +43,7 @@ pub(crate) async fn pods_under_another_writers_unknown_are_marked_only_if_it_is_
     for (pod, status) in [("web-a", "True"), ("web-b", "False"), ("web-c", "False")] {
         assert_eq!(ready_status(&client, "Pod", pod).await, status, "{pod}");
     }
-    assert_eq!(lists(&server, "a"), 0);
+    assert_eq!(count_pod_lists(&server, "a"), 0);
     assert_eq!(kube.handle.pods_pending(), Some(Vec::new()));
     assert!(our_requests(&server, "nodes", "status", Verb::Patch).is_empty());
 }
@@ -48,7 +52,7 @@ pub(crate) async fn pods_under_another_writers_unknown_are_marked_only_if_it_is_
 pub(crate) async fn an_answer_stops_the_marking_under_another_writers_unknown(server: Server) {
     let client = server.client().unwrap();
     dead_node(&server, "a", &["web"]).await;
-    set_unknown(&client, "a", IN_TREE).await;
+    set_unknown(&client, "a", KUBERNETES_REASON).await;
     let mut kube = start(&server, Mode::Enforce);
     let answers = Decision {
         verdict: Verdict::AgentMissing,
@@ -114,14 +118,14 @@ pub(crate) async fn observe_leaves_pods_pending_until_an_operator_marks_them(ser
 pub(crate) async fn an_operator_marks_nothing_on_an_outdated_read(server: Server) {
     let client = server.client().unwrap();
     dead_node(&server, "a", &["web"]).await;
-    set_unknown(&client, "a", OURS).await;
+    set_unknown(&client, "a", SWIMLET_REASON).await;
     let listed = unknown_nodes(&client).await.unwrap().remove(0);
     let nothing = Outcome {
         marked: 0,
         complete: Ok(false),
     };
     // The node recovers, and then fails again.
-    for (status, reason) in [("True", "KubeletReady"), ("Unknown", OURS)] {
+    for (status, reason) in [("True", "KubeletReady"), ("Unknown", SWIMLET_REASON)] {
         set_ready(&client, "a", status, reason, "2031-01-01T00:00:00Z").await;
         assert_eq!(listed.mark_pods(&client).await, nothing, "{status}");
     }
@@ -150,14 +154,14 @@ pub(crate) async fn an_operator_marks_nothing_on_an_outdated_read(server: Server
 /// Node `a` gets swimlet's Unknown and `b` that of Kubernetes. The aggregator only lists their pods.
 async fn two_nodes_stay_pending(server: &Server, kube: &Running, hold: Option<&str>) {
     let client = server.client().unwrap();
-    for (node, reason) in [("a", OURS), ("b", IN_TREE)] {
+    for (node, reason) in [("a", SWIMLET_REASON), ("b", KUBERNETES_REASON)] {
         dead_node(server, node, &[&format!("web-{node}")]).await;
         annotate(&client, node, json!({HOLD_ANNOTATION: hold})).await;
         set_unknown(&client, node, reason).await;
     }
     until_pending(kube, &["a", "b"]).await;
     until("a pass over each has ended", async || {
-        lists(server, "a") >= 2 && lists(server, "b") >= 2
+        count_pod_lists(server, "a") >= 2 && count_pod_lists(server, "b") >= 2
     })
     .await;
     assert!(our_requests(server, "pods", "status", Verb::Patch).is_empty());
@@ -190,7 +194,7 @@ async fn until_pending(kube: &Running, names: &[&str]) {
 }
 
 /// Counts the aggregator's lists of this Node's pods.
-fn lists(server: &Server, node: &str) -> usize {
+fn count_pod_lists(server: &Server, node: &str) -> usize {
     let selector = format!("spec.nodeName%3D{node}%2C");
     let lists = our_requests(server, "pods", "", Verb::List).into_iter();
     lists.filter(|list| list.query.contains(&selector)).count()

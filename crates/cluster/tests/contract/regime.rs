@@ -16,7 +16,7 @@ use crate::server::Server;
 use crate::support::{our_requests, start};
 use swimlet_fixtures::kube_client::{PATIENCE, Running, config};
 
-async fn observed(server: &Server) -> RegimeSeen {
+async fn detect_regime(server: &Server) -> RegimeSeen {
     let mut kube = start(server, Mode::Observe);
     let seen = kube.next("the regime", |input| match input {
         Input::Regime(seen) => Some(seen),
@@ -42,7 +42,7 @@ pub(crate) async fn the_regime_follows_the_kubelets_leases(server: Server) {
             spec.lease_duration_s = lease;
             kubelets.push(server.kubelet(spec).await.unwrap());
         }
-        let seen = observed(&server).await;
+        let seen = detect_regime(&server).await;
         assert_eq!(seen.regime, Some(regime));
         assert!(!seen.unsafe_leases);
     }

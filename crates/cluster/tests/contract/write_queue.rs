@@ -43,7 +43,7 @@ pub(crate) async fn the_writer_honours_retry_after_and_returns_queued_decisions(
                 .filter(|request| of_node.matches(request))
                 .count()
         };
-        let sent = refuse(&server, &mut kube, &seen[refused], answer).await;
+        let sent = reject_patch(&server, &mut kube, &seen[refused], answer).await;
         // This decision is queued during the back-off, so both are returned to the judge.
         kube.decide(decision(&seen[waits]));
         for _ in [refused, waits] {
@@ -56,7 +56,12 @@ pub(crate) async fn the_writer_honours_retry_after_and_returns_queued_decisions(
 }
 
 /// Gives the Node's patch `answer`, and waits until the writer has it. Returns when it was given.
-async fn refuse(server: &Server, kube: &mut Running, seen: &NodeSeen, answer: Answer) -> Instant {
+async fn reject_patch(
+    server: &Server,
+    kube: &mut Running,
+    seen: &NodeSeen,
+    answer: Answer,
+) -> Instant {
     let patch = decide_and_hold(server, kube, seen, status_patch()).await;
     let failed = &kube.handle.stats().writer.failed;
     let (before, sent) = (value(failed), Instant::now());
@@ -72,7 +77,7 @@ pub(crate) async fn an_alive_verdict_withdraws_a_queued_decision(server: Server)
     let mut kube = start(&server, Mode::Enforce);
     let (a, b) = (kube.node("a").await, kube.node("b").await);
     kube.leads().await;
-    refuse(&server, &mut kube, &a, Answer::too_many_requests(1)).await;
+    reject_patch(&server, &mut kube, &a, Answer::too_many_requests(1)).await;
     kube.decide(decision(&b));
     let mut alive = decision(&b);
     alive.verdict = swimlet_verdict::Verdict::Alive;

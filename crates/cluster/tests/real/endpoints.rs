@@ -64,7 +64,7 @@ async fn until_ready(admin: &Client, expected: &[&str]) -> EndpointSlice {
 }
 
 /// Starts a leader, which marks "a".
-async fn fail(cluster: &ControlPlane) -> Running {
+async fn mark_node_a(cluster: &ControlPlane) -> Running {
     let mut kube = Running::with_clients(clients(cluster).await, config("agg-0", Mode::Enforce));
     let seen = kube.last_seen("a").await;
     kube.last_seen("b").await;
@@ -74,7 +74,7 @@ async fn fail(cluster: &ControlPlane) -> Running {
 }
 
 /// Does what the kubelet of "a" does when it returns.
-async fn recover(admin: &Client) {
+async fn recover_node_a(admin: &Client) {
     let ready = json!({"status": {"conditions": [{"type": "Ready", "status": "True"}]}});
     let (params, ready) = (PatchParams::default(), Patch::Strategic(ready));
     let nodes = Api::<Node>::all(admin.clone());
@@ -98,18 +98,18 @@ async fn the_controller_restores_a_marked_endpoint_although_it_never_saw_the_pod
     // The controller manager pauses with its node, and resumes.
     let paused = cluster.controller_manager().unwrap();
     paused.freeze().unwrap();
-    let kube = fail(&cluster).await;
+    let kube = mark_node_a(&cluster).await;
     until_ready(&admin, &["b"]).await;
-    recover(&admin).await;
+    recover_node_a(&admin).await;
     kube.stopped().await.unwrap();
     paused.thaw().unwrap();
     until_ready(&admin, &["a", "b"]).await;
 
     // It dies, and its successor starts after the node has returned.
     paused.kill().unwrap();
-    let kube = fail(&cluster).await;
+    let kube = mark_node_a(&cluster).await;
     until_ready(&admin, &["b"]).await;
-    recover(&admin).await;
+    recover_node_a(&admin).await;
     kube.stopped().await.unwrap();
     cluster.restart_controller_manager().await.unwrap();
     let mut slice = until_ready(&admin, &["a", "b"]).await;

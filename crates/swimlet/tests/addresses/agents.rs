@@ -95,23 +95,23 @@ impl Agent<'_> {
         waited.unwrap_or_else(|error| panic!("{error}\n{}", self.log()));
     }
 
-    async fn logs(&self, words: &str) {
+    async fn wait_log(&self, words: &str) {
         self.wait(words, async || Ok(self.log().contains(words)))
             .await;
     }
 
-    pub(crate) async fn shows(&self, series: &str, value: f64) {
+    pub(crate) async fn wait_metric(&self, series: &str, value: f64) {
         let shows = async || Ok(metric(&self.get("/metrics").await?, series)? == value);
         self.wait(series, shows).await;
     }
 
-    pub(crate) async fn has_a_peer(&self) {
-        self.shows("swimlet_mesh_members{state=\"alive\"}", 1.0)
+    pub(crate) async fn wait_peer(&self) {
+        self.wait_metric("swimlet_mesh_members{state=\"alive\"}", 1.0)
             .await;
     }
 
     /// Waits for the agent to exit with an error, and returns its log.
-    async fn fails(mut self) -> String {
+    async fn wait_exit_with_error(mut self) -> String {
         let exited = async || Ok(self.process.0.try_wait()?);
         let status = eventually(SOON, "the agent to exit", exited).await;
         assert_eq!(status.unwrap().code(), Some(1), "{}", self.log());
@@ -156,23 +156,23 @@ async fn an_agent_whose_host_changes_its_address_exits_and_rejoins_at_the_new_on
     );
     let misses_it = async || Ok(node.get("/readyz").await?.contains("addresses"));
     node.wait("the end of readiness", misses_it).await;
-    let log = node.fails().await;
+    let log = node.wait_exit_with_error().await;
     assert!(log.contains("the host's addresses have changed"), "{log}");
 
-    let log = mesh.node("10.0.2.2").fails().await;
+    let log = mesh.node("10.0.2.2").wait_exit_with_error().await;
     assert!(log.contains("does not have the address 10.0.2.2"), "{log}");
     let node = mesh.node("10.0.2.3");
-    node.has_a_peer().await;
-    verifier.has_a_peer().await;
+    node.wait_peer().await;
+    verifier.wait_peer().await;
 }
 
 #[tokio::test]
 async fn an_agent_runs_without_an_address_that_it_cannot_bind() {
     let mesh = Mesh::new("unbound");
     let (verifier, node) = (mesh.verifier(), mesh.node("fd00:9::9,10.0.9.9,10.0.2.2"));
-    node.has_a_peer().await;
+    node.wait_peer().await;
     // The verifier checks the advertised addresses in order.
-    verifier.logs("10.0.2.2:10250").await;
+    verifier.wait_log("10.0.2.2:10250").await;
     let log = verifier.log();
     assert!(
         !log.contains("fd00:9::9") && !log.contains("10.0.9.9"),
@@ -195,7 +195,7 @@ async fn a_kubelet_with_an_unusual_certificate_is_reached() {
     let mesh = Mesh::new("unusual");
     kubelet(&mesh.network.node, "kubelet.example");
     let (verifier, _node) = (mesh.verifier(), mesh.node("10.0.2.2"));
-    verifier.shows("swimlet_baseline_paths", 1.0).await;
+    verifier.wait_metric("swimlet_baseline_paths", 1.0).await;
 }
 
 /// Scenario 34.
@@ -205,9 +205,9 @@ async fn a_kubelet_with_another_nodes_certificate_is_ignored() {
     kubelet(&mesh.network.node, "third");
     let verifier = mesh.verifier();
     let _third = mesh.start(&mesh.network.router, "third", "10.0.1.1");
-    verifier.has_a_peer().await;
+    verifier.wait_peer().await;
     let _node = mesh.node("10.0.2.2");
-    verifier.logs(IGNORED).await;
+    verifier.wait_log(IGNORED).await;
     assert!(verifier.log().contains("belongs to node third"));
 }
 
@@ -218,6 +218,6 @@ async fn the_own_kubelet_at_another_nodes_address_is_ignored() {
     let host = &mesh.network.verifier;
     host.run("ip address add fd00:2::2/128 dev lo nodad");
     let (verifier, _node) = (mesh.verifier(), mesh.node("10.0.2.2,fd00:2::2"));
-    verifier.logs(IGNORED).await;
+    verifier.wait_log(IGNORED).await;
     assert!(verifier.log().contains("is assigned to this host"));
 }

@@ -14,7 +14,7 @@ use crate::network::Network;
 
 /// TCP keepalive is the fencer's only sign that the server of its watch is gone.
 #[tokio::test]
-async fn a_request_fails_before_its_read_timeout_when_the_server_falls_silent() {
+async fn a_request_fails_before_its_read_timeout_when_the_server_loses_power() {
     let network = Network::new();
     network.node.enter();
     let listener = TcpListener::bind("10.0.2.2:6443").await.unwrap();

@@ -19,7 +19,7 @@ use crate::network::{Host, Network};
 
 const DEAD: [&str; 2] = ["10.0.2.2", "fd00:2::2"];
 /// The dead pod behind a Service and directly, in both families, and from a dual-stack socket.
-const TO_THE_DEAD: [&str; 5] = [
+const TO_DEAD_POD: [&str; 5] = [
     "10.96.0.2:80",
     "[fd96::2]:80",
     "[::ffff:10.96.0.2]:80",
@@ -27,7 +27,7 @@ const TO_THE_DEAD: [&str; 5] = [
     "[fd00:2::2]:8080",
 ];
 /// The live pod likewise, and behind a translation of the dead pod's address.
-const TO_THE_LIVING: [&str; 3] = ["10.96.0.3:80", "10.0.2.3:8080", "10.0.2.2:81"];
+const TO_LIVE_POD: [&str; 3] = ["10.96.0.3:80", "10.0.2.3:8080", "10.0.2.2:81"];
 
 struct Lab {
     network: Network,
@@ -89,7 +89,7 @@ impl Lab {
         // The kernel's timestamps must age.
         sleep(Duration::from_millis(2_500));
         Sweeper::new(
-            DEAD.map(|it| it.parse().unwrap()).into(),
+            DEAD.map(|address| address.parse().unwrap()).into(),
             Duration::from_secs(2),
         )
     }
@@ -104,7 +104,7 @@ impl Lab {
             sleep(Duration::from_millis(200));
             self.sweep(sweeper)
         });
-        assert_eq!(sweeps.find(|it| *it != (0, 0)), Some((1, 0)));
+        assert_eq!(sweeps.find(|counts| *counts != (0, 0)), Some((1, 0)));
     }
 
     fn has_entry(&self, (client, _): &Pair) -> bool {
@@ -131,7 +131,7 @@ fn connect(from: &Host, address: &str, server: &TcpListener) -> Pair {
 }
 
 fn was_aborted(socket: &TcpStream) -> bool {
-    socket.take_error().unwrap().map(|it| it.kind()) == Some(ErrorKind::ConnectionAborted)
+    socket.take_error().unwrap().map(|error| error.kind()) == Some(ErrorKind::ConnectionAborted)
 }
 
 fn assert_works((client, server): &mut Pair) {
@@ -143,9 +143,9 @@ fn assert_works((client, server): &mut Pair) {
 #[test]
 fn only_connections_to_the_dead_pod_are_counted_once_and_then_closed() {
     let mut lab = Lab::new("netns-closed", true);
-    let mut dead = Vec::from(TO_THE_DEAD.map(|it| lab.connect(it)));
-    dead.extend(TO_THE_DEAD.map(|it| connect(&lab.network.router, it, &lab.server)));
-    let mut living = TO_THE_LIVING.map(|it| lab.connect(it));
+    let mut dead = Vec::from(TO_DEAD_POD.map(|address| lab.connect(address)));
+    dead.extend(TO_DEAD_POD.map(|address| connect(&lab.network.router, address, &lab.server)));
+    let mut living = TO_LIVE_POD.map(|address| lab.connect(address));
     let storage = lab.connect("10.96.0.2:2049");
     let mut sweeper = lab.crash();
     dead[0].0.write_all(b"unanswered").unwrap();
@@ -154,12 +154,12 @@ fn only_connections_to_the_dead_pod_are_counted_once_and_then_closed() {
     assert_eq!([(); 2].map(|()| lab.sweep(&mut sweeper)), [(0, 10), (0, 0)]);
     assert!(
         dead.iter()
-            .all(|it| !was_aborted(&it.0) && lab.has_entry(it))
+            .all(|connection| !was_aborted(&connection.0) && lab.has_entry(connection))
     );
 
     lab.settings.enforces = true;
     assert_eq!([(); 2].map(|()| lab.sweep(&mut sweeper)), [(10, 0), (0, 0)]);
-    assert!(dead.iter().all(|it| was_aborted(&it.0)));
+    assert!(dead.iter().all(|connection| was_aborted(&connection.0)));
     lab.network
         .router
         .run("test $(conntrack -L -p tcp | wc -l) = 4");
@@ -199,7 +199,7 @@ fn a_connection_to_the_pods_own_sidecar_stays_and_the_sidecars_is_closed() {
     let sidecar = TcpListener::bind("[::]:15001").unwrap();
     let mut proxied = ["10.0.2.2:9090", "[fd00:2::2]:9090"]
         .map(|address| connect(&lab.network.verifier, address, &sidecar));
-    let upstream = lab.connect(TO_THE_DEAD[3]);
+    let upstream = lab.connect(TO_DEAD_POD[3]);
     assert_eq!(lab.sweep(&mut lab.crash()), (1, 0));
     assert!(was_aborted(&upstream.0));
     proxied.iter_mut().for_each(assert_works);
@@ -208,7 +208,7 @@ fn a_connection_to_the_pods_own_sidecar_stays_and_the_sidecars_is_closed() {
 #[test]
 fn a_connection_over_a_second_network_with_the_same_address_stays() {
     let (lab, appliance) = (Lab::new("netns-second", true), Host::new());
-    let over_the_pod_network = lab.connect(TO_THE_DEAD[4]);
+    let over_the_pod_network = lab.connect(TO_DEAD_POD[4]);
     lab.network.verifier.run(&format!(
         "ip link add net1 type veth peer name eth0 netns {}
          ip address add 10.0.2.9/24 dev net1; ip link set net1 up",
@@ -216,7 +216,7 @@ fn a_connection_over_a_second_network_with_the_same_address_stays() {
     ));
     appliance.run("ip address add 10.0.2.2/24 dev eth0; ip link set eth0 up");
     let server = TcpListener::bind("10.0.2.2:8080").unwrap();
-    let mut healthy = connect(&lab.network.verifier, TO_THE_DEAD[3], &server);
+    let mut healthy = connect(&lab.network.verifier, TO_DEAD_POD[3], &server);
     assert_eq!(lab.sweep(&mut lab.crash()), (1, 0));
     assert!(was_aborted(&over_the_pod_network.0));
     assert_works(&mut healthy);
@@ -228,7 +228,7 @@ fn idle_connections_to_a_reused_address_stay_open() {
         let lab = Lab::new("netns-reused", is_pod);
         let mut sweeper = lab.crash();
         lab.network.node.run("nft flush ruleset");
-        let mut reused = TO_THE_DEAD.map(|it| lab.connect(it));
+        let mut reused = TO_DEAD_POD.map(|address| lab.connect(address));
         reused.iter_mut().for_each(assert_works);
         assert_eq!(lab.sweep(&mut sweeper), (0, 0));
         sleep(Duration::from_secs(3));
@@ -243,7 +243,7 @@ fn a_client_that_reconnects_to_the_dead_pod_is_closed_by_a_later_sweep() {
     let lab = Lab::new("netns-connecting", true);
     let mut sweeper = lab.crash();
     lab.network.verifier.enter();
-    let service: SocketAddr = TO_THE_DEAD[0].parse().unwrap();
+    let service: SocketAddr = TO_DEAD_POD[0].parse().unwrap();
     let client = std::thread::spawn(move || TcpStream::connect(service));
     lab.sweep_until_one_is_closed(&mut sweeper);
     let error = client.join().unwrap().unwrap_err();
@@ -257,7 +257,7 @@ fn a_direct_client_reaches_its_own_timeout_and_is_closed_without_one() {
     let lab = Lab::new("netns-timeout", true);
     let mut sweeper = lab.crash();
     lab.network.verifier.enter();
-    let pod: SocketAddr = TO_THE_DEAD[3].parse().unwrap();
+    let pod: SocketAddr = TO_DEAD_POD[3].parse().unwrap();
     let poll = std::thread::spawn(move || TcpStream::connect_timeout(&pod, Duration::from_secs(2)));
     let client = std::thread::spawn(move || TcpStream::connect(pod));
     lab.sweep_until_one_is_closed(&mut sweeper);
@@ -272,7 +272,7 @@ fn a_proxy_that_redials_a_dead_hosts_port_does_not_wait_for_its_own_timeout() {
     let lab = Lab::new("netns-proxy", true);
     lab.crash();
     lab.network.router.enter();
-    let server: SocketAddr = TO_THE_DEAD[3].parse().unwrap();
+    let server: SocketAddr = TO_DEAD_POD[3].parse().unwrap();
     let proxy =
         std::thread::spawn(move || TcpStream::connect_timeout(&server, Duration::from_secs(6)));
     lab.sweep_until_one_is_closed(&mut Sweeper::for_host_port(server, Duration::from_secs(2)));
@@ -284,7 +284,7 @@ fn a_proxy_that_redials_a_dead_hosts_port_does_not_wait_for_its_own_timeout() {
 #[test]
 fn retransmissions_close_a_busy_connection_but_a_brief_loss_or_a_zero_window_does_not() {
     let lab = Lab::new("netns-busy", true);
-    let [mut dead, mut lossy, mut full] = [(); 3].map(|()| lab.connect(TO_THE_DEAD[0]));
+    let [mut dead, mut lossy, mut full] = [(); 3].map(|()| lab.connect(TO_DEAD_POD[0]));
     full.0.set_nonblocking(true).unwrap();
     while full.0.write(&[0; 65_536]).is_ok() {}
     let [dead_port, lossy_port] = [&dead, &lossy].map(|pair| pair.0.local_addr().unwrap().port());
@@ -312,7 +312,7 @@ fn retransmissions_close_a_busy_connection_but_a_brief_loss_or_a_zero_window_doe
 #[test]
 fn an_outside_client_of_a_reused_address_keeps_its_entry_through_a_brief_loss() {
     let lab = Lab::new("netns-outside-loss", false);
-    let mut lossy = lab.connect(TO_THE_DEAD[0]);
+    let mut lossy = lab.connect(TO_DEAD_POD[0]);
     // The fifth copy of a packet leaves after about 2 s, and the sixth as long after that.
     let rule = "tcp dport 8080 numgen inc mod 1000 < 5 drop";
     lab.network.node.filter("input", rule);
@@ -329,7 +329,7 @@ fn an_outside_client_of_a_reused_address_keeps_its_entry_through_a_brief_loss() 
 #[test]
 fn outside_clients_lose_their_entries_and_do_not_count_as_closed() {
     let lab = Lab::new("netns-outside", false);
-    let (mut sending, living) = (lab.connect(TO_THE_DEAD[0]), lab.connect(TO_THE_LIVING[0]));
+    let (mut sending, living) = (lab.connect(TO_DEAD_POD[0]), lab.connect(TO_LIVE_POD[0]));
     let mut sweeper = lab.crash();
     sending.0.write_all(b"unanswered").unwrap();
     let is_deleted = (0..100).any(|_| {
@@ -340,7 +340,7 @@ fn outside_clients_lose_their_entries_and_do_not_count_as_closed() {
     assert!(is_deleted && lab.has_entry(&living));
 
     let lab = Lab::new("netns-outside", false);
-    let idle = lab.connect(TO_THE_DEAD[1]);
+    let idle = lab.connect(TO_DEAD_POD[1]);
     assert_eq!(lab.sweep(&mut lab.crash()), (0, 0));
     assert!(!lab.has_entry(&idle));
 }
@@ -359,9 +359,9 @@ fn a_service_that_is_translated_outside_conntrack_is_found() {
               ip saddr 10.0.2.3 tcp sport 8080 ip saddr set 10.96.0.9 tcp sport set 443 notrack; }'",
     );
     assert!(!misses("10.96.0.9:443"), "no pod is connected");
-    let mut connections = ["10.96.0.9:443", TO_THE_DEAD[0]].map(|address| lab.connect(address));
+    let mut connections = ["10.96.0.9:443", TO_DEAD_POD[0]].map(|address| lab.connect(address));
     connections.iter_mut().for_each(assert_works);
-    assert_eq!(["10.96.0.9:443", TO_THE_DEAD[0]].map(misses), [true, false]);
+    assert_eq!(["10.96.0.9:443", TO_DEAD_POD[0]].map(misses), [true, false]);
 
     lab.network.verifier.run(
         "nft 'add table ip mesh; add chain ip mesh out { type nat hook output priority -100;
@@ -379,7 +379,7 @@ fn the_kernel_test_needs_two_capabilities_and_names_what_is_missing() {
         let mut sets = capabilities(None).unwrap();
         sets.effective = effective;
         set_capabilities(None, sets).unwrap();
-        test_kernel(dir).map_err(|it| format!("{it:#}"))
+        test_kernel(dir).map_err(|error| format!("{error:#}"))
     };
     let (net, sys) = (CapabilitySet::NET_ADMIN, CapabilitySet::SYS_ADMIN);
     // Without the other capabilities, root may be unable to enter the checkout.

@@ -94,7 +94,7 @@ async fn assert_refuses_until_silent(test: &str, node: &str, has_kubelet: bool, 
     }
     let verifier = mesh.start(&mesh.network.verifier, "verifier", "10.0.1.2,fd00:1::2");
     let _node = mesh.node(node);
-    verifier.has_a_peer().await;
+    verifier.wait_peer().await;
     let mut aggregator = Aggregator::start(&mesh, node).await;
     let healthy = if has_kubelet { TLS } else { Refuses };
     aggregator.wait_for(healthy).await;
@@ -149,7 +149,7 @@ async fn a_host_that_rejects_only_mesh_packets_is_not_silent_in_either_family() 
 async fn errors_from_a_router_do_not_hide_silence() {
     let mesh = Mesh::new("router");
     let (verifier, _node) = (mesh.verifier(), mesh.node("10.0.2.2"));
-    verifier.has_a_peer().await;
+    verifier.wait_peer().await;
     let mut aggregator = Aggregator::start(&mesh, "10.0.2.2").await;
     aggregator.wait_for(Refuses).await;
     let rules = "meta l4proto tcp drop; add rule inet t c reject with icmpx admin-prohibited";

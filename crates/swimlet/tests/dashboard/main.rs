@@ -1,5 +1,5 @@
-//! The status page in a headless Chromium, through `swimlet dashboard` and a stand-in for the API
-//! server: before a real mesh, and before a leader that says whatever the test wants.
+//! The status page in a headless Chromium, through `swimlet dashboard` and the fake API server. The data comes
+//! from a real mesh or from a fake leader.
 //!
 //! Needs `chromium` (Debian's package) and `setpriv` (util-linux).
 
@@ -30,9 +30,9 @@ fn program() -> &'static Path {
     Path::new(env!("CARGO_BIN_EXE_swimlet"))
 }
 
-/// A node dies in a real mesh, and then the leader: the page tells both, and who leads next.
+/// A node crashes, and then the leader. The page shows both, and then the new leader.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_page_follows_a_real_mesh_from_leader_to_leader() {
+async fn the_page_shows_a_crash_and_a_leader_failover_in_a_real_mesh() {
     const NODES: usize = 6;
     let mesh = Mesh::start(NODES, program()).await;
     for (index, address) in mesh.targets().into_iter().skip(NODES).enumerate() {
@@ -71,13 +71,13 @@ async fn the_page_follows_a_real_mesh_from_leader_to_leader() {
     browser.until("#word", "Unavailable");
     browser.until("#word", "Working");
     assert_ne!(browser.text("#facts dd"), leader);
-    // It judges for itself what it finds.
+    // The new leader detects the failure again.
     browser.until("#headline", "1 of 6 nodes is down");
     assert_eq!(browser.faults(), [&Value::Null; 0]);
 }
 
-/// Guards whoever looks: names, zones and reasons come from elsewhere, and stay text in the grid,
-/// the lists and the evidence. Whatever slipped through, the page's policy would refuse.
+/// Names, zones and reasons are untrusted, and stay text in the grid, the lists and the evidence. The page's
+/// Content Security Policy also forbids turning text into HTML.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hostile_name_stays_text() {
     let mut live = cluster(3, |_| true);
@@ -94,7 +94,7 @@ async fn a_hostile_name_stays_text() {
     let mut browser = Browser::start(leader.folder.path());
     browser.open(&dashboard.url, WINDOW);
     let shown = "<img src=x onerror=hacked=1>\"'><script>hacked=1</script>\\u{202e}gnp";
-    for place in [
+    for selector in [
         "#list",
         "#episodes",
         "#zones",
@@ -102,7 +102,7 @@ async fn a_hostile_name_stays_text() {
         "#cluster",
         "#details",
     ] {
-        browser.until(place, shown);
+        browser.until(selector, shown);
     }
     let node = name(1);
     browser.eval(&format!(
@@ -122,7 +122,7 @@ async fn a_hostile_name_stays_text() {
     leader.end().await;
 }
 
-/// Guards an open case: the node is not shown as Alive, and its panel has the heartbeat request.
+/// The node is not shown as Alive, and its panel has the heartbeat request.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_an_open_case_is_suspect() {
     let mut live = cluster(3, |_| false);
@@ -140,7 +140,7 @@ async fn a_node_with_an_open_case_is_suspect() {
     leader.end().await;
 }
 
-/// Guards a node that does not return from a cluster restart.
+/// For example, a node that does not return from a cluster restart.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_is_down_if_kubernetes_marked_it() {
     let mut live = cluster(4, |index| index == 0 || index == 2);
@@ -159,7 +159,7 @@ async fn a_node_is_down_if_kubernetes_marked_it() {
     leader.end().await;
 }
 
-/// Guards a host that is down while its mark waits for more evidence.
+/// The host is down while its mark waits for more evidence.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_silent_host_is_down_whatever_its_verdict() {
     let mut live = cluster(3, |_| false);
@@ -174,10 +174,10 @@ async fn a_silent_host_is_down_whatever_its_verdict() {
     leader.end().await;
 }
 
-/// Guards those who use no mouse, or see no picture: every node is reached by keys and read out.
+/// The keyboard reaches every node, and the accessibility tree names it.
 #[tokio::test(flavor = "multi_thread")]
-async fn keys_reach_every_node_and_a_screen_reader_tells_of_it() {
-    // In the order of names, in its zone.
+async fn every_node_is_accessible_by_keyboard_and_screen_reader() {
+    // The second node of its zone, sorted by name.
     const SECOND: usize = 102;
     let leader = Leader::start("keys", cluster(5_000, |index| index == SECOND)).await;
     let dashboard = leader.dashboard(program());
@@ -231,9 +231,9 @@ async fn keys_reach_every_node_and_a_screen_reader_tells_of_it() {
     leader.end().await;
 }
 
-/// Guards tired eyes: by WCAG 2.2 (1.4.3) text has a contrast of 4.5 to what is behind it.
+/// WCAG 2.2 (1.4.3) requires a contrast of 4.5 between text and its background.
 #[tokio::test(flavor = "multi_thread")]
-async fn every_text_can_be_read_in_dark_and_in_light() {
+async fn text_has_enough_contrast_in_both_colour_schemes() {
     let mut live = cluster(30, |index| index % 3 == 1);
     live["head"]["brakes"] = json!(["minority"]);
     let leader = Leader::start("contrast", live).await;
@@ -247,30 +247,30 @@ async fn every_text_can_be_read_in_dark_and_in_light() {
     browser.eval("document.querySelector('#list button').click()");
     browser.until("#node", "answers nobody");
     browser.until("#network-banner", "2 findings");
-    let mut papers = Vec::new();
+    let mut backgrounds = Vec::new();
     for scheme in ["light", "dark"] {
         browser.prefer(scheme);
         let found = browser.eval(include_str!("contrast.js"));
         assert!(found["texts"].as_u64().unwrap() > 50, "{found:#}");
         assert_eq!(found["faint"], json!([]), "{scheme}");
-        papers.push(found["paper"].clone());
+        backgrounds.push(found["paper"].clone());
     }
-    assert_ne!(papers[0], papers[1]);
+    assert_ne!(backgrounds[0], backgrounds[1]);
     leader.end().await;
 }
 
-/// More nodes than any aggregator watches, each change shown all the same; then nobody answers.
+/// The page shows a single change among more nodes than any aggregator watches, with few DOM elements.
 #[tokio::test(flavor = "multi_thread")]
-async fn sixty_five_thousand_nodes_and_then_silence() {
+async fn the_page_shows_65000_nodes_and_the_loss_of_the_leader() {
     const NODES: usize = 65_000;
     let mut leader = Leader::start("many", cluster(NODES, |_| false)).await;
     let dashboard = leader.dashboard(program());
     let mut browser = Browser::start(leader.folder.path());
     browser.open(&dashboard.url, WINDOW);
     browser.until("#headline", "No node is down (65,000 in total)");
-    let mut news = change([64_999].into_iter(), |_| true);
-    news["head"] = swimlet_fixtures::synthetic::head(NODES, 1);
-    leader.change(news);
+    let mut delta = change([64_999].into_iter(), |_| true);
+    delta["head"] = swimlet_fixtures::synthetic::head(NODES, 1);
+    leader.change(delta);
     browser.until("#headline", "1 of 65,000 nodes is down");
     browser.until("#list", &name(64_999));
     assert!(
@@ -289,14 +289,14 @@ async fn sixty_five_thousand_nodes_and_then_silence() {
     leader.end().await;
 }
 
-/// Guards against other users of this machine, and against pages elsewhere whose name leads here.
+/// This keeps out the machine's other users, and web pages that use DNS rebinding.
 #[tokio::test(flavor = "multi_thread")]
-async fn nobody_is_served_without_the_address() {
+async fn a_request_without_the_secret_path_or_for_another_host_is_rejected() {
     let leader = Leader::start("door", cluster(3, |_| false)).await;
     let dashboard = leader.dashboard(program());
     let address = dashboard.url.trim_start_matches("http://");
     let (host, key) = address.split_once('/').unwrap();
-    let ask = |name: &str, path: &str| {
+    let get = |name: &str, path: &str| {
         let mut stream = TcpStream::connect(host).unwrap();
         write!(
             stream,
@@ -313,18 +313,18 @@ async fn nobody_is_served_without_the_address() {
         "00000000000000000000000000000000/live",
         &key[1..],
     ] {
-        let answer = ask(host, path);
+        let answer = get(host, path);
         assert!(answer.starts_with("HTTP/1.1 404"), "{path}: {answer}");
     }
     let live = format!("{key}live");
-    assert!(ask("evil.example:80", &live).starts_with("HTTP/1.1 421"));
-    let answer = ask(host, &live);
+    assert!(get("evil.example:80", &live).starts_with("HTTP/1.1 421"));
+    let answer = get(host, &live);
     assert!(
         answer.starts_with("HTTP/1.1 200") && answer.contains("zone-a"),
         "{answer}"
     );
     assert!(answer.contains("default-src 'none'"), "{answer}");
-    let answer = ask("localhost:9", &format!("{key}nodes/..%2Fstatus"));
+    let answer = get("localhost:9", &format!("{key}nodes/..%2Fstatus"));
     assert!(answer.starts_with("HTTP/1.1 400"), "{answer}");
     leader.end().await;
 }

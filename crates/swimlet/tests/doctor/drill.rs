@@ -12,7 +12,7 @@ use swimlet_rig::{ControlPlane, User, eventually};
 
 use super::{NAMESPACE, SOON};
 
-const OURS: &str = "app.kubernetes.io/name=swimlet-drill";
+const DRILL_LABEL: &str = "app.kubernetes.io/name=swimlet-drill";
 
 fn drill(kubeconfig: &Path, node: &str) -> Child {
     let mut drill = Command::new(env!("CARGO_BIN_EXE_swimlet"));
@@ -28,16 +28,16 @@ fn drill(kubeconfig: &Path, node: &str) -> Child {
 }
 
 /// Checks that the drill fails with these words and leaves nothing behind. Returns its standard output.
-async fn fails(cluster: &ControlPlane, drill: Child, words: &str) -> Vec<u8> {
+async fn assert_fails(cluster: &ControlPlane, drill: Child, words: &str) -> Vec<u8> {
     let output = drill.wait_with_output().unwrap();
-    let said = String::from_utf8_lossy(&output.stderr);
+    let printed = String::from_utf8_lossy(&output.stderr);
     assert!(
-        output.status.code() == Some(1) && said.contains(words),
-        "{words}: {said}"
+        output.status.code() == Some(1) && printed.contains(words),
+        "{words}: {printed}"
     );
     let left = cluster
         .kubectl(&format!(
-            "-n {NAMESPACE} get pods,services -o name -l {OURS}"
+            "-n {NAMESPACE} get pods,services -o name -l {DRILL_LABEL}"
         ))
         .await;
     assert_eq!(left.trim(), "");
@@ -104,7 +104,7 @@ async fn drill_explains_each_refusal_and_removes_its_restricted_pods() {
         .kubeconfig(&User::service_account("default", "anna"))
         .await
         .unwrap();
-    fails(
+    assert_fails(
         cluster,
         drill(&anna, "a"),
         "get pods/log in namespace swimlet-system",
@@ -118,30 +118,34 @@ async fn drill_explains_each_refusal_and_removes_its_restricted_pods() {
         ("control", "no majority of the control-plane nodes is left"),
         ("endpoint", "is on endpoint itself"),
     ] {
-        fails(cluster, drill(admin, node), words).await;
+        assert_fails(cluster, drill(admin, node), words).await;
     }
 
     let created = async || {
-        let ours = pods.list(&ListParams::default().labels(OURS)).await?.items;
-        Ok((ours.len() >= 6).then_some(ours))
+        let drill_pods = pods
+            .list(&ListParams::default().labels(DRILL_LABEL))
+            .await?
+            .items;
+        Ok((drill_pods.len() >= 6).then_some(drill_pods))
     };
     let running = drill(admin, "a");
-    let ours = eventually(SOON, "the pods", &created).await.unwrap();
+    let drill_pods = eventually(SOON, "the pods", &created).await.unwrap();
     kill_process(Pid::from_child(&running), Signal::INT).unwrap();
-    let report: Value = serde_json::from_slice(&fails(cluster, running, "Removed").await).unwrap();
+    let report: Value =
+        serde_json::from_slice(&assert_fails(cluster, running, "Removed").await).unwrap();
     assert_eq!(report["result"], "interrupted");
-    let specs = Vec::from_iter(ours.iter().map(|pod| json!(pod.spec)));
+    let specs = Vec::from_iter(drill_pods.iter().map(|pod| json!(pod.spec)));
     let nodes = Vec::from_iter(specs.iter().map(|spec| spec["nodeName"].clone()));
     assert_eq!(nodes, ["a", "control", "endpoint", "w", "x", "y"]);
     assert_eq!(specs[0]["imagePullSecrets"][0]["name"], "registry");
 
     let running = drill(admin, "a");
-    let ours = eventually(SOON, "the pods", &created).await.unwrap();
+    let drill_pods = eventually(SOON, "the pods", &created).await.unwrap();
     let rejected = json!({ "status": { "phase": "Failed", "reason": "OutOfpods" } });
-    for client in &ours[1..] {
+    for client in &drill_pods[1..] {
         let name = client.metadata.name.as_ref().unwrap();
         let reject = format!("-n {NAMESPACE} patch pod {name} --subresource=status -p {rejected}");
         cluster.kubectl(&reject).await;
     }
-    fails(cluster, running, "no client can run; on control: OutOfpods").await;
+    assert_fails(cluster, running, "no client can run; on control: OutOfpods").await;
 }

@@ -1,4 +1,4 @@
-//! Kubeconfigs that kubectl accepts: the plugin works with each, or names the cause and a way round.
+//! Kubeconfigs that kubectl accepts: the plugin works with each, or names the cause and a workaround.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -162,7 +162,7 @@ async fn shapes(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_plugin_works_where_kubectl_does_or_names_a_way_round() {
+async fn the_plugin_works_where_kubectl_does_or_names_a_workaround() {
     let (lab, mut options) = (Lab::new(), Options::machine());
     let client_ca = format!("--client-ca-file={}/ca.crt", lab.0.path().display());
     options.api_server_flags.push(client_ca);

@@ -47,7 +47,7 @@ async fn remove_a_stale_drain(cluster: &ControlPlane, admin: &Path) {
     let node = json!({"metadata": {"name": "a"}, "status": {"conditions": conditions}});
     let node = serde_json::from_value(node).unwrap();
     nodes.create(&PostParams::default(), &node).await.unwrap();
-    let found = finds(admin, &[("drain conditions", "fine", "cordon: a")]).await;
+    let found = wait_findings(admin, &[("drain conditions", "fine", "cordon: a")]).await;
     let found: Value = serde_json::from_str(&found).unwrap();
     let mut checks = found["checks"].as_array().unwrap().iter();
     let check = checks.find(|check| check["name"] == "drain conditions");
@@ -108,7 +108,7 @@ async fn doctor_names_leftovers_and_the_guide_uninstalls_while_a_node_is_down() 
     let (steps, _) = steps.split_once("```").unwrap();
     let (first, others) = steps.split_once('\n').unwrap();
     shell(cluster, first).await;
-    let found = finds(&admin, &[("aggregators", "broken", "is being deleted")]).await;
+    let found = wait_findings(&admin, &[("aggregators", "broken", "is being deleted")]).await;
     assert!(!found.contains("kubectl apply"), "{found}");
     let output = shell(cluster, others).await;
     assert!(output.contains(r#""agent" force deleted"#), "{output}");

@@ -25,7 +25,7 @@ const NAMESPACE: &str = "swimlet-system";
 const DRY_RUN: &str = "heartbeat dry run";
 
 /// Waits until each named check has that health, and those words in its reason. Returns the output.
-async fn finds(kubeconfig: &Path, expected: &[(&str, &str, &str)]) -> String {
+async fn wait_findings(kubeconfig: &Path, expected: &[(&str, &str, &str)]) -> String {
     let found = eventually(SOON, "doctor's findings", async || {
         let mut doctor = Command::new(env!("CARGO_BIN_EXE_swimlet"));
         doctor.env_clear().env("KUBECONFIG", kubeconfig);
@@ -33,9 +33,9 @@ async fn finds(kubeconfig: &Path, expected: &[(&str, &str, &str)]) -> String {
         let found: Value = serde_json::from_slice(&output.stdout)?;
         for (name, health, words) in expected {
             let mut checks = found["checks"].as_array().unwrap().iter();
-            let is_found = checks.any(|it| {
-                let reason = it["reason"].as_str().unwrap();
-                it["name"] == *name && it["health"] == *health && reason.contains(words)
+            let is_found = checks.any(|check| {
+                let reason = check["reason"].as_str().unwrap();
+                check["name"] == *name && check["health"] == *health && reason.contains(words)
             });
             anyhow::ensure!(is_found, "{name}: {found:#}");
         }
@@ -73,13 +73,17 @@ async fn doctor_reads_all_pods_and_tries_a_heartbeat_request_without_a_change() 
     let evicted = "1 pod with an unreachable toleration under 60 s: default/osd.";
     let admitted = (DRY_RUN, "fine", "swimlet-system/agent is admitted");
     let found = [("brief outages", "odd", evicted), no_webhook, admitted];
-    assert!(!finds(&admin, &found).await.contains("admission policy"));
+    assert!(
+        !wait_findings(&admin, &found)
+            .await
+            .contains("admission policy")
+    );
     assert_eq!(agents.get("agent").await.unwrap(), before);
 
     let anna = User::service_account("default", "anna");
     let anna = cluster.kubeconfig(&anna).await.unwrap();
     let unknown = |name| (name, "unknown", "cannot check");
-    finds(&anna, &["brief outages", "webhooks", DRY_RUN].map(unknown)).await;
+    wait_findings(&anna, &["brief outages", "webhooks", DRY_RUN].map(unknown)).await;
     for binding in [
         "clusterrolebinding anna --clusterrole=swimlet-cli",
         "rolebinding anna --role=swimlet-cli --namespace=swimlet-system",
@@ -88,13 +92,13 @@ async fn doctor_reads_all_pods_and_tries_a_heartbeat_request_without_a_change() 
         cluster.kubectl(&command).await;
     }
     let not_allowed = (DRY_RUN, "unknown", "not allowed to impersonate");
-    finds(&anna, &[unknown("brief outages"), no_webhook, not_allowed]).await;
+    wait_findings(&anna, &[unknown("brief outages"), no_webhook, not_allowed]).await;
 
     // Like the policy of 0.2.0, this one has no variable for heartbeat requests.
     let old = r#"{"spec":{"variables":null,"validations":[{"expression":"false"}]}}"#;
     let patch = format!("patch validatingadmissionpolicy swimlet-nodes --type=merge -p {old}");
     cluster.kubectl(&patch).await;
-    finds(&anna, &[("admission policy", "odd", "older release")]).await;
+    wait_findings(&anna, &[("admission policy", "odd", "older release")]).await;
 
     // Its Service does not exist, and it applies to the aggregator alone.
     let by_aggregator = "request.userInfo.username.endsWith(':swimlet-aggregator')";
@@ -112,5 +116,5 @@ async fn doctor_reads_all_pods_and_tries_a_heartbeat_request_without_a_change() 
     );
     webhooks.create(&params, &webhook).await.unwrap();
     let listed = ("webhooks", "fine", "guard/pods.example.org");
-    finds(&admin, &[listed, (DRY_RUN, "odd", "pods.example.org")]).await;
+    wait_findings(&admin, &[listed, (DRY_RUN, "odd", "pods.example.org")]).await;
 }

@@ -4,7 +4,7 @@ use serde_json::json;
 use swimlet_fixtures::control_plane::{apply, base};
 use swimlet_rig::{ControlPlane, Options, User, eventually};
 
-use super::{SOON, finds};
+use super::{SOON, wait_findings};
 
 const POLICY: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
@@ -58,7 +58,7 @@ async fn doctor_quotes_the_rejection_until_the_guides_exception_is_made() {
     ];
     // The first attempts can fail because the quota has no status yet.
     let output = eventually(SOON, "both denials", async || {
-        let output = finds(&admin, &expected).await;
+        let output = wait_findings(&admin, &expected).await;
         Ok((output.matches(DENIAL).count() == 2).then_some(output))
     });
     let output = output.await.unwrap();
@@ -76,7 +76,7 @@ async fn doctor_quotes_the_rejection_until_the_guides_exception_is_made() {
     let restart = block("kubectl -n swimlet-system rollout restart");
     cluster.kubectl(&restart["kubectl ".len()..]).await;
     let cleared = eventually(SOON, "the findings to clear", async || {
-        let output = finds(&admin, &[]).await;
+        let output = wait_findings(&admin, &[]).await;
         Ok((!output.contains("pod creation")).then_some(()))
     });
     cleared.await.unwrap();

@@ -18,7 +18,7 @@ const STUCK: &str = "until-operator-acts";
 async fn impact_agrees_with_kubernetes() {
     let stage = Stage::start().await;
     the_printed_command_shortens_kube_proxys_pings(&stage).await;
-    operators_get_no_number(&stage).await;
+    pods_of_operators_get_no_estimate(&stage).await;
     forty_webhooks_are_one_entry(&stage).await;
 
     stage.apply_file("jobs.yaml").await;
@@ -31,7 +31,7 @@ async fn impact_agrees_with_kubernetes() {
         stage.run_job(job, &vec![VICTIM; pods]).await;
     }
     stage.run_job("gang", &[VICTIM, "n5"]).await;
-    guard_deletions(&stage).await;
+    block_deletions_by_webhook(&stage).await;
     let report = stage.report(&[VICTIM]).await;
     for (workload, reason, words) in [
         ("Job default/plain", "NeedsFence", "finishes only after"),
@@ -89,7 +89,7 @@ async fn the_printed_command_shortens_kube_proxys_pings(stage: &Stage) {
     assert_eq!(after["new_requests"][0]["enforced"]["seconds"], 7);
 }
 
-async fn operators_get_no_number(stage: &Stage) {
+async fn pods_of_operators_get_no_estimate(stage: &Stage) {
     stage
         .cluster
         .kubectl("create namespace longhorn-system")
@@ -119,7 +119,7 @@ fn webhook(name: &str, service: &str, rule: Value) -> Value {
 }
 
 /// Starts one pod on the victim, which serves these webhooks.
-async fn serve(stage: &Stage, name: &str, webhooks: Vec<Value>) {
+async fn start_webhook_pod(stage: &Stage, name: &str, webhooks: Vec<Value>) {
     let metadata = json!({ "name": name, "labels": { "app": name } });
     let objects = [
         json!({ "apiVersion": "v1", "kind": "Pod", "metadata": metadata,
@@ -139,7 +139,7 @@ async fn forty_webhooks_are_one_entry(stage: &Stage) {
             "operations": ["CREATE"], "resources": [format!("kind{index}s")] });
         webhook(&format!("w{index}.example.com"), "hooks", rule)
     });
-    serve(stage, "hooks", webhooks.collect()).await;
+    start_webhook_pod(stage, "hooks", webhooks.collect()).await;
     let text = stage.impact(&[]).await;
     assert_eq!(text.matches("default/hooks").count(), 1, "{text}");
     for words in ["40 fail-closed webhooks", "default/erp", "events-kafka"] {
@@ -154,7 +154,7 @@ async fn forty_webhooks_are_one_entry(stage: &Stage) {
 
 /// Starts a pod whose deletion needs a webhook on the same node. Its Service has no port 444, so the API
 /// server fails each call without dialling.
-async fn guard_deletions(stage: &Stage) {
+async fn block_deletions_by_webhook(stage: &Stage) {
     let labels = json!({ "app": "guarded" });
     let pod = json!({ "nodeName": VICTIM, "containers": [{ "name": "c", "image": "app" }] });
     let set = json!({ "apiVersion": "apps/v1", "kind": "ReplicaSet", "metadata": { "name": "guarded" },
@@ -167,7 +167,7 @@ async fn guard_deletions(stage: &Stage) {
     let mut guard = webhook("guard.example.org", "guard", rule);
     guard["objectSelector"] = json!({ "matchLabels": labels });
     guard["clientConfig"]["service"]["port"] = json!(444);
-    serve(stage, "guard", vec![guard]).await;
+    start_webhook_pod(stage, "guard", vec![guard]).await;
     stage.until_deletion_is_refused("app=guarded").await;
 }
 

@@ -17,7 +17,7 @@ use swimlet_fixtures::prometheus::{Prometheus, SOON};
 use swimlet_monitoring::dashboard::{self, SWIMLET};
 use swimlet_rig::eventually;
 
-use crate::{RULES, is_apart, night, panel_has_data, repeat_apart};
+use crate::{RULES, is_in_own_network, night, rerun_in_own_network, wait_panel_has_data};
 
 /// The alerts that this test fires.
 pub(crate) const ALERTS: [&str; 7] = [
@@ -50,26 +50,28 @@ pub(crate) fn is_about_fencing(query: &str) -> bool {
 #[test]
 #[ignore = "takes five minutes; .ci/full runs it"]
 fn a_failing_fence_device_fires_each_alert_of_the_fencer() {
-    if !is_apart() {
-        return repeat_apart("fencing::a_failing_fence_device_fires_each_alert_of_the_fencer");
+    if !is_in_own_network() {
+        return rerun_in_own_network(
+            "fencing::a_failing_fence_device_fires_each_alert_of_the_fencer",
+        );
     }
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let mesh = Mesh::start(NODES, Path::new(PROGRAM)).await;
-        let prometheus = Prometheus::start(&mesh, &night::faster(RULES));
+        let prometheus = Prometheus::start(&mesh, &night::speed_up(RULES));
         let fencer = start_fencer(&mesh).await;
         prometheus.scrape_with(&mesh, &[fencer_address()]);
         prometheus.formed(NODES).await;
         fail_and_recover(&mesh, &prometheus).await;
         for (panel, query) in dashboard::queries(&SWIMLET) {
             if is_about_fencing(query.expr) {
-                panel_has_data(&prometheus, panel.title, query.expr).await;
+                wait_panel_has_data(&prometheus, panel.title, query.expr).await;
             }
         }
 
         two_nodes_are_unhealthy(&mesh, &prometheus).await;
         drop(fencer);
         firing(&prometheus, &["SwimletNoFencerLeader"]).await;
-        prints(&mesh, &["doctor"], &["no fencer renews the Lease"]).await;
+        wait_prints(&mesh, &["doctor"], &["no fencer renews the Lease"]).await;
         prometheus.scrape(&mesh);
         firing(&prometheus, &[]).await;
     });
@@ -80,17 +82,17 @@ async fn fail_and_recover(mesh: &Mesh, prometheus: &Prometheus) {
     let node = name(VICTIM);
     firing(prometheus, &[device]).await;
     let findings = ["node-1 is the leader", "bmc of node-6 (AgentFailed)"];
-    prints(mesh, &["doctor"], &findings).await;
+    wait_prints(mesh, &["doctor"], &findings).await;
 
     mesh.kill(VICTIM).await;
     firing(prometheus, &[device, stalled]).await;
-    prints(mesh, &["explain", &node], &["stalled Reason NoProof"]).await;
+    wait_prints(mesh, &["explain", &node], &["stalled Reason NoProof"]).await;
     report(mesh, "on");
     firing(prometheus, &[device, stalled, actions, overdue]).await;
-    prints(mesh, &["status"], &["PoweringOff (PowerOffTimedOut)"]).await;
+    wait_prints(mesh, &["status"], &["PoweringOff (PowerOffTimedOut)"]).await;
     report(mesh, "off");
     firing(prometheus, &[device, fenced]).await;
-    prints(mesh, &["explain", &node], &["Proof bmc reported"]).await;
+    wait_prints(mesh, &["explain", &node], &["Proof bmc reported"]).await;
 
     let unfenced = run(mesh, &["unfence", &node]);
     assert!(unfenced.contains("Completed"), "{unfenced}");
@@ -131,7 +133,7 @@ async fn two_nodes_are_unhealthy(mesh: &Mesh, prometheus: &Prometheus) {
     });
     blocked.await.unwrap();
     let parts = ["OthersUnhealthy", "repair of KernelDeadlock=True"];
-    prints(mesh, &["explain", &names[0]], &parts).await;
+    wait_prints(mesh, &["explain", &names[0]], &parts).await;
     report("False").await;
     firing(prometheus, &[]).await;
 }
@@ -216,7 +218,7 @@ async fn firing(prometheus: &Prometheus, wanted: &[&str]) {
 }
 
 /// Repeats a command until it prints all `parts`. Alerts lag behind the state that commands read.
-pub(crate) async fn prints(mesh: &Mesh, args: &[&str], parts: &[&str]) {
+pub(crate) async fn wait_prints(mesh: &Mesh, args: &[&str], parts: &[&str]) {
     let what = format!("{args:?} to print {parts:?}");
     let printed = eventually(SOON, &what, async || {
         let words = run(mesh, args);

@@ -1,4 +1,4 @@
-//! A bad night: each alert fires by its cause, and is over after what its runbook says.
+//! A series of incidents. Each alert fires on its cause, and resolves after its runbook's mitigation.
 
 use std::collections::BTreeSet;
 use std::fs::Permissions;
@@ -15,23 +15,23 @@ use swimlet_rig::eventually;
 use swimlet_standin::{Answer, Matcher, StatusCode, Verb};
 use swimlet_transport::ca::Authority;
 
-use crate::NODES as FIRST;
+use crate::NODES as INITIAL_NODES;
 use swimlet_fixtures::mesh::{AGGREGATORS, KUBELET_PORT, MONTH, Mesh, address, name};
 use swimlet_fixtures::prometheus::Prometheus;
 
-/// With the pool that joins at the beginning.
-const NODES: usize = FIRST + 2;
-/// More than half of them, beside the aggregators' hosts.
-const MOST: std::ops::Range<usize> = 5..NODES;
+/// Includes the pool that joins in the first incident.
+const NODES: usize = INITIAL_NODES + 2;
+/// More than half of the nodes. None of them runs an aggregator.
+const MAJORITY: std::ops::Range<usize> = 5..NODES;
 /// The machine that runs this is shared, and some alerts take a minute and more.
 const SOON: Duration = Duration::from_secs(240);
-/// Prometheus' time runs so much faster: it scrapes every second in place of every 30 s.
-const FASTER: u64 = 30;
-/// What would be longer even so is cut to this many seconds.
-const LONGEST: u64 = 60;
+/// Prometheus scrapes every second instead of every 30 s.
+const SPEED_UP: u64 = 30;
+/// The longest duration in a rule after the speed-up.
+const MAX_DURATION_S: u64 = 60;
 
-/// Needs 22.5 minutes of silence, whatever Prometheus' time: `just long-night`.
-const LEFT_OUT: &str = "SwimletNodesUnreported";
+/// Needs 22.5 minutes of real time, so `just long-night` tests it.
+const TOO_SLOW: &str = "SwimletNodesUnreported";
 /// Needs a heartbeat request, so the real cluster tests its metric.
 const NEEDS_AGENT_PODS: &str = "SwimletHeartbeatOverdue";
 
@@ -41,8 +41,8 @@ struct Night {
     fired: BTreeSet<&'static str>,
 }
 
-/// The shipped rules in that time: every duration in them is as much shorter.
-pub(crate) fn faster(rules: &str) -> String {
+/// Divides every duration in `rules` by [`SPEED_UP`].
+pub(crate) fn speed_up(rules: &str) -> String {
     let mut rules = rules.to_owned();
     for (written, minutes) in [
         ("1m", 1),
@@ -53,7 +53,7 @@ pub(crate) fn faster(rules: &str) -> String {
         ("30m", 30),
         ("6h", 360),
     ] {
-        let seconds = LONGEST.min(minutes * 60 / FASTER);
+        let seconds = MAX_DURATION_S.min(minutes * 60 / SPEED_UP);
         for (before, after) in [("[", "]"), ("for: ", "\n")] {
             let old = format!("{before}{written}{after}");
             rules = rules.replace(&old, &format!("{before}{seconds}s{after}"));
@@ -64,15 +64,15 @@ pub(crate) fn faster(rules: &str) -> String {
     rules
 }
 
-/// Has one incident follow the other.
-pub(crate) async fn pass(mesh: Mesh, prometheus: Prometheus) {
+/// Runs the incidents in order, and checks that they cover every alert.
+pub(crate) async fn run_incidents(mesh: Mesh, prometheus: Prometheus) {
     let mut night = Night {
         mesh,
         prometheus,
         // The fencer has a test of its own.
         fired: crate::fencing::ALERTS.into(),
     };
-    night.a_pool_joins_that_is_set_up_wrongly().await;
+    night.a_misconfigured_pool_joins().await;
     night.kubernetes_stops_watching_heartbeats().await;
     night.kubelets_lose_their_load_balancer().await;
     night.etcd_is_restored().await;
@@ -85,81 +85,82 @@ pub(crate) async fn pass(mesh: Mesh, prometheus: Prometheus) {
 
     let written = night.mesh.written();
     assert!(written.contains("node-8"), "{written:?}");
-    for index in 0..MOST.start {
+    for index in 0..MAJORITY.start {
         let name = name(index);
-        assert!(!written.contains(&name), "{name} lived, and was written");
+        assert!(!written.contains(&name), "{name} was alive, and was marked");
     }
     // The pod network has a test of its own.
-    let left_out = [LEFT_OUT, NEEDS_AGENT_PODS, crate::pod_network::ALERT];
+    let left_out = [TOO_SLOW, NEEDS_AGENT_PODS, crate::pod_network::ALERT];
     let seen: BTreeSet<_> = night.fired.into_iter().chain(left_out).collect();
     let all: BTreeSet<_> = alerts::ALL.iter().map(|alert| alert.name).collect();
-    assert_eq!(seen, all, "an alert is neither rehearsed nor left out");
+    assert_eq!(seen, all, "an alert is neither fired nor excluded");
 }
 
 impl Night {
-    /// Their kubelets' ports are closed, and their Leases too slow for the controller manager.
-    async fn a_pool_joins_that_is_set_up_wrongly(&mut self) {
-        self.controller_manager("--node-monitor-grace-period=50s")
+    /// The new kubelets' ports are blocked, and their Leases are too slow for the controller manager.
+    async fn a_misconfigured_pool_joins(&mut self) {
+        self.set_controller_manager_flag("--node-monitor-grace-period=50s")
             .await;
         for index in 0..AGGREGATORS {
             self.mesh.roll_aggregator(index);
         }
-        let pool = FIRST..NODES;
+        let pool = INITIAL_NODES..NODES;
         let closed = |index| format!("ip daddr {} tcp dport {KUBELET_PORT} drop", address(index));
         firewall(pool.clone().map(closed));
         for _ in pool {
             self.mesh.join(480).await;
         }
         self.prometheus.scrape(&self.mesh);
-        self.fire(&["SwimletUnsafeLeases", "SwimletKubeletsOutOfReach"])
+        self.wait_fired(&["SwimletUnsafeLeases", "SwimletKubeletsOutOfReach"])
             .await;
-        // Nobody has a way to it once its agent has said goodbye.
-        self.mesh.end_agent(FIRST);
-        self.mesh.stop_kubelet(FIRST).await;
-        self.fire(&["SwimletUnverifiable"]).await;
+        // No member can check the node once its agent has left gracefully.
+        self.mesh.end_agent(INITIAL_NODES);
+        self.mesh.stop_kubelet(INITIAL_NODES).await;
+        self.wait_fired(&["SwimletUnverifiable"]).await;
 
         firewall([]);
-        self.mesh.start_agent(FIRST);
-        self.mesh.revive(FIRST).await;
-        self.controller_manager("--node-monitor-grace-period=10m")
+        self.mesh.start_agent(INITIAL_NODES);
+        self.mesh.revive(INITIAL_NODES).await;
+        self.set_controller_manager_flag("--node-monitor-grace-period=10m")
             .await;
         for index in 0..AGGREGATORS {
             self.mesh.roll_aggregator(index);
         }
-        self.is_quiet().await;
+        self.wait_no_alert().await;
     }
 
-    /// The agents here run without pods, so no kubelet can be asked for a heartbeat.
+    /// The agents here run without pods, so the leader cannot send heartbeat requests.
     async fn kubernetes_stops_watching_heartbeats(&mut self) {
-        self.controller_manager("--node-liveness-source=external")
+        self.set_controller_manager_flag("--node-liveness-source=external")
             .await;
         for index in 0..AGGREGATORS {
             self.mesh.roll_aggregator(index);
         }
-        self.fire(&["SwimletHeartbeatRequestsUnavailable"]).await;
+        self.wait_fired(&["SwimletHeartbeatRequestsUnavailable"])
+            .await;
 
-        self.controller_manager("--node-monitor-grace-period=10m")
+        self.set_controller_manager_flag("--node-monitor-grace-period=10m")
             .await;
         for index in 0..AGGREGATORS {
             self.mesh.roll_aggregator(index);
         }
-        self.is_quiet().await;
+        self.wait_no_alert().await;
     }
 
-    /// Their heartbeats stop while their hosts answer.
+    /// The kubelets' heartbeats stop while their hosts answer.
     async fn kubelets_lose_their_load_balancer(&mut self) {
         let cut_off = [3, 4, 5];
         self.mesh.balancer().away().await.unwrap();
         for index in cut_off {
             self.mesh.stop_kubelet(index).await;
         }
-        self.fire(&["SwimletManyCutOffFromApi"]).await;
+        self.wait_fired(&["SwimletManyCutOffFromApi"]).await;
 
         self.mesh.balancer().back().await.unwrap();
         for index in cut_off {
             self.mesh.revive(index).await;
         }
-        self.is_quiet().await;
+        self.wait_no_alert().await;
     }
 
     /// One aggregator has seen a higher revision, and one kubelet cannot revert its mark.
@@ -184,18 +185,18 @@ impl Night {
         self.mesh.standin().clear_answers();
 
         self.mesh.kill(stuck).await;
-        self.is_written(stuck).await;
+        self.wait_marked(stuck).await;
         let status = nodes.verb(Verb::Patch).name(name(stuck));
         self.mesh
             .standin()
             .answer_all(status, Answer::internal_error());
         self.mesh.revive(stuck).await;
-        self.fire(&["SwimletEtcdRolledBack", "SwimletMarkNotReverted"])
+        self.wait_fired(&["SwimletEtcdRolledBack", "SwimletMarkNotReverted"])
             .await;
 
         self.mesh.standin().clear_answers();
         self.mesh.roll_aggregator(aggregator);
-        self.is_quiet().await;
+        self.wait_no_alert().await;
     }
 
     async fn single_nodes_fail(&mut self) {
@@ -209,9 +210,9 @@ impl Night {
             silent,
             lossy,
         ] = [3, 4, 5, 6, 7, 8, 9, 10];
-        // Its host dies, and comes back behind a broken switch with a way to the API server alone.
+        // The host crashes, and returns behind a broken switch. It reaches only the API server.
         self.mesh.kill(cut_off).await;
-        self.is_written(cut_off).await;
+        self.wait_marked(cut_off).await;
         let [lost, far] = [lossy, cut_off].map(address);
         firewall([
             format!("ip daddr {lost} udp dport 10270 numgen random mod 10 < 6 drop"),
@@ -233,7 +234,7 @@ impl Night {
         self.mesh.roll_agent(foreign);
         self.mesh.sign_by(ours);
         self.restart_until_it_fires(restarted).await;
-        self.fire(&[
+        self.wait_fired(&[
             "SwimletUnknownTakenBack",
             "SwimletMeshCutOff",
             "SwimletWritesWithheld",
@@ -255,46 +256,46 @@ impl Night {
         self.mesh.certify("node", expiring, MONTH);
         self.mesh.roll_agent(newer);
         self.mesh.roll_agent(foreign);
-        self.is_quiet().await;
+        self.wait_no_alert().await;
     }
 
-    /// And two aggregators with them.
+    /// Two aggregators fail at the same time.
     async fn most_nodes_die(&mut self) {
-        for index in MOST {
+        for index in MAJORITY {
             self.mesh.kill(index).await;
         }
         for index in 1..AGGREGATORS {
             self.mesh.stop_aggregator(index);
         }
-        self.fire(&[
+        self.wait_fired(&[
             "SwimletBrakeOn",
             "SwimletManyNodesFell",
             "SwimletAggregatorsMissing",
         ])
         .await;
-        for index in MOST {
+        for index in MAJORITY {
             self.mesh.revive(index).await;
         }
         self.mesh.continue_aggregators();
-        self.is_quiet().await;
+        self.wait_no_alert().await;
     }
 
-    /// Agents end and do not come back, and one aggregator shares no Lease with the others.
+    /// Agents stop and do not return, and one aggregator uses another leader Lease.
     async fn a_roll_out_goes_wrong(&mut self) {
-        for index in MOST {
+        for index in MAJORITY {
             self.mesh.end_agent(index);
         }
         self.mesh.estrange_aggregator(AGGREGATORS - 1);
-        self.fire(&["SwimletCoveredByNone", "SwimletTwoLeaders"])
+        self.wait_fired(&["SwimletCoveredByNone", "SwimletTwoLeaders"])
             .await;
-        for index in MOST {
+        for index in MAJORITY {
             self.mesh.start_agent(index);
         }
         self.mesh.roll_aggregator(AGGREGATORS - 1);
-        self.is_quiet().await;
+        self.wait_no_alert().await;
     }
 
-    /// First it refuses what is written on Nodes, then everything.
+    /// The API server first rejects swimlet's Node patches, and then all of its requests.
     async fn the_api_server_fails(&mut self) {
         let ours = Matcher::any().user_agent("swimlet/");
         let status = ours.clone().verb(Verb::Patch).resource("nodes");
@@ -304,16 +305,17 @@ impl Night {
         for index in dead {
             self.mesh.kill(index).await;
         }
-        self.fire(&["SwimletWriterStalled", "SwimletWritesFailing"])
+        self.wait_fired(&["SwimletWriterStalled", "SwimletWritesFailing"])
             .await;
         let standin = self.mesh.standin();
         standin.answer_all(ours, Answer::too_many_requests(1));
-        self.fire(&["SwimletApiErrors", "SwimletNoLeader"]).await;
+        self.wait_fired(&["SwimletApiErrors", "SwimletNoLeader"])
+            .await;
         self.mesh.standin().clear_answers();
         for index in dead {
             self.mesh.revive(index).await;
         }
-        self.is_quiet().await;
+        self.wait_no_alert().await;
     }
 
     /// The aggregators first get too little CPU time, and then no member gets any.
@@ -323,16 +325,16 @@ impl Night {
         for index in 0..NODES {
             self.mesh.stop_agent(index);
         }
-        self.fire(&["SwimletAbsent"]).await;
+        self.wait_fired(&["SwimletAbsent"]).await;
         for index in 0..NODES {
             self.mesh.continue_agent(index);
         }
         self.mesh.continue_aggregators();
-        self.is_quiet().await;
+        self.wait_no_alert().await;
     }
 
-    /// The API server has a store of its own for Events, which hangs, and a host dies with more pods than
-    /// Events can wait. Then the server is slow with pods too, and the next host dies.
+    /// The API server's separate store for Events hangs, and a host crashes with more pods than the Event queue
+    /// has room for. Then pod patches become slow too, and another host crashes.
     async fn events_get_stuck(&mut self) {
         let [crowded, next] = [5, 6];
         self.add_pods(crowded, 4_200).await;
@@ -348,16 +350,16 @@ impl Night {
         let standin = self.mesh.standin();
         standin.delay_all(pods, Duration::from_secs(1));
         self.mesh.kill(next).await;
-        self.fire(&["SwimletQueueOverflow", "SwimletPodsPending"])
+        self.wait_fired(&["SwimletQueueOverflow", "SwimletPodsPending"])
             .await;
 
         self.mesh.standin().clear_answers();
         self.mesh.revive(crowded).await;
         self.mesh.revive(next).await;
-        self.is_quiet().await;
+        self.wait_no_alert().await;
     }
 
-    /// So many more pods run on that node.
+    /// Adds this many Ready pods to the node.
     async fn add_pods(&self, index: usize, pods: usize) {
         let client = self.mesh.standin().client().unwrap();
         let api = Api::<Pod>::namespaced(client, "default");
@@ -398,18 +400,18 @@ impl Night {
         let alert = "SwimletRestartLoop";
         while !self.prometheus.firing().await.unwrap().contains(alert) {
             self.mesh.roll_agent(index);
-            // Long enough for a scrape to see each life.
+            // Long enough for Prometheus to scrape each new process.
             tokio::time::sleep(Duration::from_secs(3)).await;
         }
         self.fired.insert(alert);
     }
 
-    /// A pod as kubeadm's, with this grace period.
-    async fn controller_manager(&self, flag: &str) {
+    /// Replaces the controller manager's pod by one like kubeadm's, with this flag.
+    async fn set_controller_manager_flag(&self, flag: &str) {
         let client = self.mesh.standin().client().unwrap();
         let pods = Api::<Pod>::namespaced(client, "kube-system");
         let name = "kube-controller-manager-node-1";
-        // There is none at first.
+        // The first call has no pod to delete.
         let _ = pods.delete(name, &DeleteParams::default()).await;
         let pod = json!({
             "metadata": {"name": name, "labels": {"component": "kube-controller-manager"}},
@@ -419,21 +421,23 @@ impl Night {
         pods.create(&PostParams::default(), &pod).await.unwrap();
     }
 
-    /// Waits until its Ready is Unknown.
-    async fn is_written(&self, index: usize) {
+    /// Waits until the Node is `Ready=Unknown`.
+    async fn wait_marked(&self, index: usize) {
         let nodes = Api::<Node>::all(self.mesh.standin().client().unwrap());
-        let written = eventually(SOON, "the node to be written", async || {
+        let written = eventually(SOON, "the node to be marked", async || {
             let node: Value = serde_json::to_value(nodes.get(&name(index)).await?)?;
             let conditions = node["status"]["conditions"].as_array();
             let mut conditions = conditions.into_iter().flatten();
-            let is_unknown = |it: &Value| it["type"] == "Ready" && it["status"] == "Unknown";
+            let is_unknown = |condition: &Value| {
+                condition["type"] == "Ready" && condition["status"] == "Unknown"
+            };
             Ok(conditions.any(is_unknown).then_some(()))
         });
         written.await.unwrap();
     }
 
-    /// Waits until each of these has fired.
-    async fn fire(&mut self, wanted: &[&'static str]) {
+    /// Waits until each of these alerts has fired.
+    async fn wait_fired(&mut self, wanted: &[&'static str]) {
         let mut missing: BTreeSet<_> = wanted.iter().copied().collect();
         let seen = eventually(SOON, "alerts", async || {
             let firing = self.prometheus.firing().await?;
@@ -449,7 +453,7 @@ impl Night {
     }
 
     /// Waits until no alert fires, and the mesh is whole.
-    async fn is_quiet(&self) {
+    async fn wait_no_alert(&self) {
         self.prometheus.formed(NODES).await;
         let seen = eventually(SOON, "no alert", async || {
             let firing = self.prometheus.firing().await?;
@@ -460,7 +464,7 @@ impl Night {
     }
 }
 
-/// These rules, and no others, for what arrives at the hosts.
+/// Replaces the firewall's rules for the packets that the hosts receive.
 pub(crate) fn firewall(rules: impl IntoIterator<Item = String>) {
     let rules: String = rules.into_iter().map(|rule| rule + ";").collect();
     let hook = "type filter hook input priority 0;";
@@ -469,7 +473,7 @@ pub(crate) fn firewall(rules: impl IntoIterator<Item = String>) {
     assert!(status.expect("there is no nft").success(), "{script}");
 }
 
-/// The same program under another version.
+/// Copies the binary, with another version number in it.
 fn next_release(folder: &Path) -> PathBuf {
     let version = env!("CARGO_PKG_VERSION").replace('.', r"\.");
     let next = "9.9.9";

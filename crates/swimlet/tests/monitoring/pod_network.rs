@@ -9,8 +9,8 @@ use swimlet_fixtures::prometheus::Prometheus;
 use swimlet_monitoring::dashboard::{self, SWIMLET};
 
 use crate::fencing::{pod, prints};
-use crate::night::{faster, firewall};
-use crate::{RULES, is_apart, panel_has_data, repeat_apart};
+use crate::night::{firewall, speed_up};
+use crate::{RULES, is_in_own_network, rerun_in_own_network, wait_panel_has_data};
 
 /// The alert that this test fires.
 pub(crate) const ALERT: &str = "SwimletPodNetworkUnhealthy";
@@ -24,12 +24,12 @@ pub(crate) fn is_about_pod_network(query: &str) -> bool {
 
 #[test]
 fn a_node_without_a_pod_network_fires_the_alert() {
-    if !is_apart() {
-        return repeat_apart("pod_network::a_node_without_a_pod_network_fires_the_alert");
+    if !is_in_own_network() {
+        return rerun_in_own_network("pod_network::a_node_without_a_pod_network_fires_the_alert");
     }
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let mut mesh = Mesh::start(NODES, Path::new(env!("CARGO_BIN_EXE_swimlet"))).await;
-        let prometheus = Prometheus::start(&mesh, &faster(RULES));
+        let prometheus = Prometheus::start(&mesh, &speed_up(RULES));
         prometheus.formed(NODES).await;
         let _probes = mesh.monitor_pod_network().await;
         for index in 0..AGGREGATORS {
@@ -41,10 +41,10 @@ fn a_node_without_a_pod_network_fires_the_alert() {
         prometheus.until(reporting, &NODES.to_string()).await;
         for (panel, query) in dashboard::queries(&SWIMLET) {
             if is_about_pod_network(query.expr) {
-                panel_has_data(&prometheus, panel.title, query.expr).await;
+                wait_panel_has_data(&prometheus, panel.title, query.expr).await;
             }
         }
-        prints(&mesh, &["doctor"], &["ok pod network: no findings among 6"]).await;
+        wait_prints(&mesh, &["doctor"], &["ok pod network: no findings among 6"]).await;
         fail_and_recover(&mesh, &prometheus).await;
     });
 }
@@ -63,12 +63,12 @@ async fn fail_and_recover(mesh: &Mesh, prometheus: &Prometheus) {
     prometheus.until(relayed, "1").await;
     let finding = "Pods on node node-6 are unreachable";
     let parts = [finding, "Via agent node-6", "Host network: worst pairs"];
-    prints(mesh, &["network"], &parts).await;
-    prints(mesh, &["explain", "node-6"], &[finding]).await;
-    prints(mesh, &["explain", "node-5"], &["none about this node"]).await;
-    prints(mesh, &["doctor"], &[finding, "1 finding in total"]).await;
+    wait_prints(mesh, &["network"], &parts).await;
+    wait_prints(mesh, &["explain", "node-6"], &[finding]).await;
+    wait_prints(mesh, &["explain", "node-5"], &["none about this node"]).await;
+    wait_prints(mesh, &["doctor"], &[finding, "1 finding in total"]).await;
 
     firewall([]);
     prometheus.until_any(&format!("absent({firing})")).await;
-    prints(mesh, &["network"], &["Findings none"]).await;
+    wait_prints(mesh, &["network"], &["Findings none"]).await;
 }

@@ -48,7 +48,7 @@ impl ControlPlane {
         };
         let servers = self.servers.iter();
         let servers: String = servers
-            .map(|it| format!("  server {} {}\n", it.name(), self.address_of(it)))
+            .map(|server| format!("  server {} {}\n", server.name(), self.address_of(server)))
             .collect();
         let address = self.address();
         let config = format!(

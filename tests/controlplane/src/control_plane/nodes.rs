@@ -99,7 +99,9 @@ impl ControlPlane {
     /// When a node has no power, or containerd rejects the archive.
     pub fn load_image(&self, archive: &Path) -> Result<()> {
         lock(&self.images).push(archive.to_owned());
-        self.nodes().iter().try_for_each(|it| it.import(archive))
+        self.nodes()
+            .iter()
+            .try_for_each(|node| node.import(archive))
     }
 
     pub(super) fn boot_host(&self, name: &str, weight: CpuWeight) -> Result<Host> {

@@ -37,7 +37,8 @@ impl ControlPlane {
     pub(super) fn start_etcd(&self, host: &Host) -> Result<Process> {
         let url = |host: &Host, port: u16| format!("http://{}:{port}", host.address());
         let (client, peer) = (url(host, self.ports.etcd), url(host, self.ports.etcd_peer));
-        let member = |it: &Host| format!("{}={}", it.name(), url(it, self.ports.etcd_peer));
+        let member =
+            |server: &Host| format!("{}={}", server.name(), url(server, self.ports.etcd_peer));
         let members: Vec<_> = self.servers.iter().map(member).collect();
         let mut command = Component::Etcd.command()?;
         command

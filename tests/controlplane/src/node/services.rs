@@ -37,7 +37,11 @@ pub(crate) fn require_tools() -> Result<()> {
 
 pub(super) fn containerd(host: &Host) -> Result<Command> {
     let subnets = host.per_family(pod_subnet(host.address()), pod_subnet_v6(host.address()));
-    let ranges = Vec::from_iter(subnets.split(',').map(|it| json!([{ "subnet": it }])));
+    let ranges = Vec::from_iter(
+        subnets
+            .split(',')
+            .map(|subnet| json!([{ "subnet": subnet }])),
+    );
     let network = json!({
         "cniVersion": "0.4.0",
         "name": "rig",

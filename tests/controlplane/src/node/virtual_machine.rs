@@ -74,7 +74,9 @@ impl VirtualMachine {
             (Component::Proxy, &access.proxy),
         ] {
             disk.arg(component.command()?.get_program());
-            disk.args(["kubeconfig", "crt", "key"].map(|it| kubeconfig.with_extension(it)));
+            disk.args(
+                ["kubeconfig", "crt", "key"].map(|extension| kubeconfig.with_extension(extension)),
+            );
         }
         run(&mut disk, "bash")?;
 
@@ -178,7 +180,7 @@ fn script(name: &str) -> Command {
 fn write_network(host: &Host) -> Result<()> {
     let routes = host.run(Command::new("ip").args(["-4", "route", "show", "scope", "global"]))?;
     let routes = routes.replace("linkdown", "");
-    let routes = String::from_iter(routes.lines().map(|it| format!("route add {it}\n")));
+    let routes = String::from_iter(routes.lines().map(|route| format!("route add {route}\n")));
     let address = format!("address add {}/24 dev eth0", host.address());
     let batch = format!("ip -batch - <<END\n{address}\nlink set eth0 up\n{routes}END\n");
     write(host, "guest/network", &batch).map(drop)
@@ -230,7 +232,11 @@ fn write_nested(host: &Host, spec: &NodeSpec, access: &Access, images: &[PathBuf
         shell_line(&nested)
     };
     let mut boot = line("boot", &services::containerd(host)?);
-    boot.extend(images.iter().map(|it| line("run", &services::import(it))));
+    boot.extend(
+        images
+            .iter()
+            .map(|image| line("run", &services::import(image))),
+    );
     write(host, "guest/images", &boot)?;
     let kubelet = line("run", &services::kubelet(host, spec, access)?);
     write(host, "guest/kubelet", &kubelet).map(drop)

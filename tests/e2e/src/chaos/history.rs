@@ -86,7 +86,7 @@ impl Recorder {
 
     /// Records the events of `current` that `previous` lacks, and replaces `previous`.
     pub(super) fn record_changes(&self, previous: &mut Vec<Event>, current: Vec<Event>) {
-        let changes = current.iter().filter(|it| !previous.contains(it));
+        let changes = current.iter().filter(|event| !previous.contains(event));
         changes.for_each(|event| self.record(event.clone()));
         *previous = current;
     }

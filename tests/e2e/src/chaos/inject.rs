@@ -97,8 +97,8 @@ impl Injection<'_> {
             Kind::Frozen => self.node()?.freeze(),
             Kind::PeersBlocked => {
                 let node = self.node()?;
-                let all = world.nodes.iter().map(|it| it.address());
-                let peers: Vec<_> = all.filter(|it| *it != node.address()).collect();
+                let all = world.nodes.iter().map(|peer| peer.address());
+                let peers: Vec<_> = all.filter(|address| *address != node.address()).collect();
                 node.block_peers(&peers)?;
             }
             Kind::MeshBlocked => {

@@ -80,7 +80,10 @@ fn unknowns(nodes: &[Arc<Node>]) -> Vec<Event> {
 
 fn agent_pods(pods: &[Arc<Pod>]) -> Vec<Event> {
     let state = |pod: &Arc<Pod>| {
-        let phase = pod.status.as_ref().and_then(|it| it.phase.as_deref());
+        let phase = pod
+            .status
+            .as_ref()
+            .and_then(|status| status.phase.as_deref());
         match (phase, &pod.metadata.deletion_timestamp) {
             (Some("Running"), None) => AgentPod::Running,
             (Some("Running"), Some(_)) => AgentPod::Terminating,
@@ -95,7 +98,9 @@ fn agent_pods(pods: &[Arc<Pod>]) -> Vec<Event> {
 }
 
 fn leader(leases: &[Arc<Lease>]) -> Vec<Event> {
-    vec![Event::Leader(leases.first().and_then(|it| holder(it)))]
+    vec![Event::Leader(
+        leases.first().and_then(|lease| holder(lease)),
+    )]
 }
 
 /// An identity is the node's name, an underscore, and a number that is unique to the process.

@@ -102,7 +102,11 @@ impl fmt::Display for Report {
         for (at, Violation { rule, text }) in &self.violations {
             writeln!(f, "Violation of {rule:?} at {at:.1?}: {text}")?;
             let context = at.saturating_sub(CONTEXT)..=*at;
-            for entry in self.history.iter().filter(|it| context.contains(&it.at)) {
+            for entry in self
+                .history
+                .iter()
+                .filter(|entry| context.contains(&entry.at))
+            {
                 writeln!(f, "{:7.1} s  {}", entry.at.as_secs_f64(), entry.event)?;
             }
             writeln!(f)?;

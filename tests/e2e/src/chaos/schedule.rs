@@ -76,7 +76,9 @@ impl Schedule {
             Kind::AggregatorKilled => AGGREGATORS,
             _ => NODES,
         };
-        let mut targets: Vec<_> = (0..targets).filter(|it| Some(*it) != taken).collect();
+        let mut targets: Vec<_> = (0..targets)
+            .filter(|target| Some(*target) != taken)
+            .collect();
         targets.shuffle(&mut self.random);
         let is_long = self.random.random_ratio(3, 4);
         let seconds = match (kind, is_long) {
@@ -196,12 +198,16 @@ mod tests {
     }
 
     fn faults(rounds: &[Round]) -> Vec<Fault> {
-        let of_round = |it: &Round| [Some(it.first), it.second.map(|(_, second)| second)];
+        let of_round = |round: &Round| [Some(round.first), round.second.map(|(_, second)| second)];
         rounds.iter().flat_map(of_round).flatten().collect()
     }
 
     fn pairs() -> impl Iterator<Item = (Fault, Duration, Fault)> {
-        let pair = |it: Round| it.second.map(|(delay, second)| (it.first, delay, second));
+        let pair = |round: Round| {
+            round
+                .second
+                .map(|(delay, second)| (round.first, delay, second))
+        };
         (0..50).flat_map(rounds).filter_map(pair)
     }
 
@@ -215,7 +221,7 @@ mod tests {
     fn every_kind_occurs_before_any_repeats() {
         for seed in 0..50 {
             let first_pass = faults(&rounds(seed)).into_iter().take(Kind::ALL.len());
-            let kinds: BTreeSet<_> = first_pass.map(|it| it.kind).collect();
+            let kinds: BTreeSet<_> = first_pass.map(|fault| fault.kind).collect();
             assert_eq!(kinds, BTreeSet::from(Kind::ALL), "seed {seed}");
         }
     }
@@ -223,7 +229,9 @@ mod tests {
     #[test]
     fn faults_occur_singly_and_in_pairs() {
         for seed in 0..50 {
-            let pairs = rounds(seed).into_iter().filter(|it| it.second.is_some());
+            let pairs = rounds(seed)
+                .into_iter()
+                .filter(|round| round.second.is_some());
             assert!((10..ROUNDS).contains(&pairs.count()), "seed {seed}");
         }
     }
@@ -248,8 +256,8 @@ mod tests {
     fn only_a_node_with_an_aggregator_loses_one() {
         let all: Vec<_> = (0..50).flat_map(rounds).collect();
         let killed = faults(&all).into_iter();
-        let killed = killed.filter(|it| it.kind == Kind::AggregatorKilled);
-        let targets: BTreeSet<_> = killed.map(|it| it.target.unwrap()).collect();
+        let killed = killed.filter(|fault| fault.kind == Kind::AggregatorKilled);
+        let targets: BTreeSet<_> = killed.map(|fault| fault.target.unwrap()).collect();
         assert_eq!(targets, (0..AGGREGATORS).collect());
     }
 
@@ -257,10 +265,10 @@ mod tests {
     fn most_failures_can_reach_the_deadline_and_the_others_end_within_the_grace_period() {
         let all: Vec<_> = (0..50).flat_map(rounds).collect();
         let failures = faults(&all).into_iter();
-        let failures = failures.filter(|it| it.kind.is_node_failure());
-        let (long, short): (Vec<_>, Vec<_>) = failures.partition(|it| it.until_marked);
+        let failures = failures.filter(|fault| fault.kind.is_node_failure());
+        let (long, short): (Vec<_>, Vec<_>) = failures.partition(|fault| fault.until_marked);
         assert!(long.len() > 2 * short.len() && short.len() > long.len() / 5);
-        assert!(short.iter().all(|it| it.lasts + RENEWAL < GRACE));
+        assert!(short.iter().all(|fault| fault.lasts + RENEWAL < GRACE));
         for (first, delay, second) in pairs() {
             if first.until_marked && second.kind == Kind::EtcdStalled {
                 assert!(delay + second.lasts + MARKED_WITHIN_OVERLAP < LONGEST_FAILURE);

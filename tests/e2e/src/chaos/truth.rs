@@ -17,7 +17,7 @@ mod tests;
 const TICK: Duration = Duration::from_secs(1);
 /// TCP's back-off can stall a watch for as long again as its packets were dropped. client-go's
 /// health check replaces the connection after this time at most.
-const LONGEST_DEAF_WATCH: Duration = Duration::from_secs(45);
+const LONGEST_WATCH_STALL: Duration = Duration::from_secs(45);
 /// With client-go's usual timing, a takeover needs up to 24 s. If an aggregator could write for longer
 /// and none is elected, that is swimlet's fault and no exemption.
 const LONGEST_ELECTION: Duration = Duration::from_secs(25);
@@ -35,7 +35,9 @@ pub(super) fn check(
         if let Some(node) = replay.truth.apply(event) {
             replay.observe(*at);
             let violations = replay.checker.mark(node).into_iter();
-            replay.violations.extend(violations.map(|it| (*at, it)));
+            replay
+                .violations
+                .extend(violations.map(|violation| (*at, violation)));
         }
     }
     replay.advance(end);
@@ -69,7 +71,8 @@ impl Replay {
             self.checker.fault_in_effect(now, id);
         }
         let violations = self.checker.observe(now, &cluster).into_iter();
-        self.violations.extend(violations.map(|it| (now, it)));
+        self.violations
+            .extend(violations.map(|violation| (now, violation)));
     }
 }
 
@@ -102,7 +105,9 @@ impl Truth {
         match *event {
             Event::Fault(kind, node, phase) => self.enter(kind, node, phase),
             Event::Unknown(node, ref reason) => {
-                let is_mark = |it: &Option<String>| it.iter().any(|it| it != KUBERNETES_REASON);
+                let is_mark = |reason: &Option<String>| {
+                    reason.iter().any(|reason| reason != KUBERNETES_REASON)
+                };
                 let before = std::mem::replace(&mut self.nodes[node].unknown, reason.clone());
                 return (is_mark(reason) && !is_mark(&before)).then_some(node);
             }
@@ -123,7 +128,7 @@ impl Truth {
         if phase != Phase::Over {
             self.faults.insert((kind, node), (phase, began));
         } else if let Some(node) = node.filter(|_| kind.stalls_watches()) {
-            self.nodes[node].deaf_until = self.now + (self.now - began).min(LONGEST_DEAF_WATCH);
+            self.nodes[node].deaf_until = self.now + (self.now - began).min(LONGEST_WATCH_STALL);
         }
     }
 
@@ -207,7 +212,8 @@ impl Truth {
     /// The faults of the node and of the whole cluster.
     fn faults_of(&self, node: usize) -> impl Iterator<Item = (Kind, Phase)> {
         let faults = self.faults.iter();
-        let faults = faults.filter(move |((_, target), _)| target.is_none_or(|it| it == node));
+        let faults =
+            faults.filter(move |((_, target), _)| target.is_none_or(|target| target == node));
         faults.map(|((kind, _), (phase, _))| (*kind, *phase))
     }
 }

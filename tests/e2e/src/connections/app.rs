@@ -55,7 +55,7 @@ impl App {
     /// The pod `server-NODE`, which serves `protocols` and the connections of a [`Pool`].
     pub async fn server(world: &World, node: &str, protocols: &[Protocol]) -> Self {
         let mut arguments = vec![format!("server-{node}"), "echo".to_owned()];
-        arguments.extend(protocols.iter().map(|it| it.name()));
+        arguments.extend(protocols.iter().map(|protocol| protocol.name()));
         Self::pod(world, &arguments[0], pod_spec(node, protocols, &arguments)).await
     }
 
@@ -92,8 +92,11 @@ impl App {
         let answers = async || {
             let pod = pods.get(name).await?;
             ensure!(is_ready(&pod), "{:?}", pod.status);
-            let addresses = pod.status.and_then(|it| it.pod_ips).context("no address")?;
-            let addresses = addresses.iter().map(|it| it.ip.parse().unwrap());
+            let addresses = pod
+                .status
+                .and_then(|status| status.pod_ips)
+                .context("no address")?;
+            let addresses = addresses.iter().map(|address| address.ip.parse().unwrap());
             Self::find(world, name, addresses.collect()).await
         };
         eventually(2 * SOON, name, answers).await.unwrap()
@@ -182,7 +185,7 @@ impl Pool {
             &server.name,
         );
         for client in clients {
-            for address in addresses.iter().map(|it| SocketAddr::new(*it, ECHO_PORT)) {
+            for address in addresses.iter().map(|ip| SocketAddr::new(*ip, ECHO_PORT)) {
                 let path =
                     format!("/open?pool={name}&count={each}&address={address}&server={server}");
                 client.send(&path).await;
@@ -200,7 +203,7 @@ impl Pool {
     /// Fails if a client has seen a connection end.
     pub async fn assert_open(&self) {
         let mut closed = self.states().await;
-        closed.retain(|it| it.starts_with("closed"));
+        closed.retain(|state| state.starts_with("closed"));
         assert!(closed.is_empty(), "{}: {closed:#?}", self.name);
     }
 
@@ -222,7 +225,7 @@ impl Pool {
         let what = format!("the connections of the pool {} to be {state}", self.name);
         let reached = async || {
             let mut others = self.states().await;
-            others.retain(|it| !it.starts_with(state));
+            others.retain(|other| !other.starts_with(state));
             ensure!(
                 others.is_empty(),
                 "{} clients are in another state, such as: {}",
@@ -238,7 +241,11 @@ impl Pool {
         let (mut all, path) = (Vec::new(), format!("/pool?pool={}", self.name));
         for client in &self.clients {
             let states: Vec<String> = client.get(&path).await.unwrap();
-            all.extend(states.iter().map(|it| format!("{it} in {}", client.name)));
+            all.extend(
+                states
+                    .iter()
+                    .map(|state| format!("{state} in {}", client.name)),
+            );
         }
         all
     }
@@ -251,10 +258,12 @@ pub(super) fn addresses_of(host: &Host) -> Vec<IpAddr> {
 }
 
 fn pod_spec(node: &str, protocols: &[Protocol], arguments: &[String]) -> Value {
-    let needs_host = protocols.iter().any(|it| !Protocol::GO.contains(it));
+    let needs_host = protocols
+        .iter()
+        .any(|protocol| !Protocol::GO.contains(protocol));
     let paths = HOST_PATHS
         .iter()
-        .filter(|it| needs_host && Path::new(it).exists());
+        .filter(|path| needs_host && Path::new(path).exists());
     let mount = |path: &&str| {
         let name = path.replace('/', "");
         (

@@ -24,7 +24,9 @@ pub async fn wait_for_cleaners(world: &World) {
     let are_ready = async || {
         for node in &world.nodes {
             let page = get(node, "/readyz").await;
-            let is_ready = page.as_ref().is_ok_and(|it| it.contains(" 200 "));
+            let is_ready = page
+                .as_ref()
+                .is_ok_and(|response| response.contains(" 200 "));
             ensure!(is_ready, "{}: {page:?}", node.name());
         }
         Ok(Some(()))

@@ -100,27 +100,30 @@ impl Client {
     pub fn is_served_by(&self, server: &str) -> bool {
         self.events
             .last()
-            .is_some_and(|it| it.kind == Kind::Answer && it.detail == server)
+            .is_some_and(|event| event.kind == Kind::Answer && event.detail == server)
     }
 
     /// The time from `since` until another server than its first one answered.
     #[must_use]
     pub fn reconnected(&self, since: Timestamp) -> Option<Duration> {
-        let first = self.events.iter().find(|it| it.kind == Kind::Answer)?;
-        self.until(since, |it| {
-            it.kind == Kind::Answer && it.detail != first.detail
+        let first = self
+            .events
+            .iter()
+            .find(|event| event.kind == Kind::Answer)?;
+        self.until(since, |event| {
+            event.kind == Kind::Answer && event.detail != first.detail
         })
     }
 
     /// The time from `since` until it reconnected or got an error. A missed deadline does not count.
     #[must_use]
     pub fn unblocked(&self, since: Timestamp) -> Option<Duration> {
-        let failed = self.until(since, |it| it.kind == Kind::Error);
+        let failed = self.until(since, |event| event.kind == Kind::Error);
         failed.into_iter().chain(self.reconnected(since)).min()
     }
 
     fn until(&self, since: Timestamp, is_wanted: impl Fn(&Event) -> bool) -> Option<Duration> {
-        let mut wanted = self.events.iter().filter(|it| is_wanted(it));
-        wanted.find_map(|it| it.at.duration_since(since).try_into().ok())
+        let mut wanted = self.events.iter().filter(|event| is_wanted(event));
+        wanted.find_map(|event| event.at.duration_since(since).try_into().ok())
     }
 }

@@ -70,7 +70,7 @@ impl Workload {
         let spec = json!({ "type": "NodePort", "ipFamilyPolicy": "PreferDualStack" });
         let service = self.create_service(world, &name, &labels, spec).await;
         let cluster_ips = service.cluster_ips.iter().flatten();
-        let cluster_ips: Vec<IpAddr> = cluster_ips.map(|it| it.parse().unwrap()).collect();
+        let cluster_ips: Vec<IpAddr> = cluster_ips.map(|ip| ip.parse().unwrap()).collect();
         for (address, family) in cluster_ips.iter().zip(FAMILIES) {
             let headless = format!("{name}-{}", family.to_lowercase());
             let spec = json!({ "clusterIP": "None", "ipFamilies": [family] });
@@ -83,7 +83,10 @@ impl Workload {
                 start_outside_clients(app, *protocol, node, port).await;
             }
         }
-        wait_for(&apps, "connected", |it| it.is_served_by(&victim.name)).await;
+        wait_for(&apps, "connected", |client| {
+            client.is_served_by(&victim.name)
+        })
+        .await;
 
         let open = async |name, count, server: &App| {
             let addresses = [&cluster_ips[..], &server.addresses].concat();
@@ -94,7 +97,10 @@ impl Workload {
         // Opening one connection per client and address first waits for kube-proxy. Otherwise hundreds would retry.
         open("first", 1, &self.survivor).await;
         let healthy = open("healthy", HEALTHY_CONNECTIONS, &self.survivor).await;
-        wait_for(&apps, "still connected", |it| it.is_served_by(&victim.name)).await;
+        wait_for(&apps, "still connected", |client| {
+            client.is_served_by(&victim.name)
+        })
+        .await;
         Trial {
             victim,
             affected,
@@ -124,9 +130,13 @@ impl Workload {
         labels: &Value,
         mut spec: Value,
     ) -> ServiceSpec {
-        let ports = self.protocols.iter().map(|it| it.port()).chain([ECHO_PORT]);
+        let ports = self
+            .protocols
+            .iter()
+            .map(|protocol| protocol.port())
+            .chain([ECHO_PORT]);
         spec["ports"] = ports
-            .map(|it| json!({ "name": format!("tcp-{it}"), "port": it }))
+            .map(|port| json!({ "name": format!("tcp-{port}"), "port": port }))
             .collect();
         spec["selector"] = labels.clone();
         let service = json!({ "metadata": { "name": name, "labels": labels }, "spec": spec });
@@ -192,8 +202,8 @@ async fn watch(apps: &[App], limit: Duration, is_done: impl Fn(&Client) -> bool)
 
 async fn wait_for(apps: &[App], state: &str, is_done: impl Fn(&Client) -> bool) -> Vec<Client> {
     let clients = watch(apps, SOON, &is_done).await;
-    let others = clients.iter().filter(|it| !is_done(it));
-    let others: Vec<_> = others.map(|it| format!("{it:?}")).collect();
+    let others = clients.iter().filter(|client| !is_done(client));
+    let others: Vec<_> = others.map(|client| format!("{client:?}")).collect();
     assert!(
         others.is_empty(),
         "{} of {} clients are not {state}:\n{}",

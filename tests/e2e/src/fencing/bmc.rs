@@ -203,7 +203,10 @@ impl Bmcs {
     }
 
     fn index(&self, machine: &str) -> usize {
-        self.machines.iter().position(|it| it == machine).unwrap()
+        self.machines
+            .iter()
+            .position(|name| name == machine)
+            .unwrap()
     }
 
     fn ipmi_port(&self, machine: &str) -> String {
@@ -241,7 +244,9 @@ impl Bmcs {
     #[must_use]
     pub fn take_command(&self, machine: &str) -> Option<bool> {
         let file = self.file(machine, "request");
-        let request = fs::read_to_string(&file).ok().filter(|it| !it.is_empty())?;
+        let request = fs::read_to_string(&file)
+            .ok()
+            .filter(|text| !text.is_empty())?;
         fs::remove_file(file).unwrap();
         Some(request == "1")
     }

@@ -142,7 +142,7 @@ impl Workload {
     /// If no pod has replaced another, or a pod wrote after its successor had begun.
     pub fn handover(&self) -> Result<Duration> {
         let turns = self.turns();
-        let is_only = |turn: &Turn| turns.iter().filter(|it| it.pod == turn.pod).count() == 1;
+        let is_only = |turn: &Turn| turns.iter().filter(|other| other.pod == turn.pod).count() == 1;
         ensure!(turns.iter().all(is_only), "pods overlap: {turns:?}");
         let [.., old, new] = &turns[..] else {
             anyhow::bail!("{} has not moved: {turns:?}", self.name);

@@ -43,7 +43,7 @@ impl World {
             "panicked at",
         ]);
         let found = grep
-            .args(nodes.iter().map(|it| it.folder().join("disk/log/pods")))
+            .args(nodes.iter().map(|node| node.folder().join("disk/log/pods")))
             .output();
         assert_eq!(String::from_utf8_lossy(&found.unwrap().stdout), "");
     }
@@ -63,7 +63,7 @@ impl World {
     /// The pod of a role on that node.
     pub async fn pod(&self, role: Role, node: &Node) -> Result<Pod> {
         let is_there = |pod: &Pod| {
-            pod.spec.as_ref().and_then(|it| it.node_name.as_deref()) == Some(node.name())
+            pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()) == Some(node.name())
         };
         let found = self.pods(role).await?.into_iter().find(is_there);
         found.with_context(|| format!("{} has no {} pod", node.name(), component(role)))
@@ -129,9 +129,13 @@ impl World {
     async fn running_container(&self, role: Role, node: &Node) -> String {
         eventually(SOON, "the container to run", async || {
             let mut containers = containers(self.pod(role, node).await?);
-            let running =
-                containers.find(|it| it.state.as_ref().is_some_and(|it| it.running.is_some()));
-            Ok(running.and_then(|it| it.container_id))
+            let running = containers.find(|container| {
+                container
+                    .state
+                    .as_ref()
+                    .is_some_and(|state| state.running.is_some())
+            });
+            Ok(running.and_then(|container| container.container_id))
         })
         .await
         .unwrap()
@@ -140,8 +144,8 @@ impl World {
     async fn exit_code(&self, role: Role, node: &Node, container: String) -> i32 {
         eventually(SOON, "the container to end", async || {
             let ended = exits(self.pod(role, node).await?)
-                .find(|it| it.container_id.as_ref() == Some(&container));
-            Ok(ended.map(|it| it.exit_code))
+                .find(|exit| exit.container_id.as_ref() == Some(&container));
+            Ok(ended.map(|exit| exit.exit_code))
         })
         .await
         .unwrap()
@@ -154,13 +158,13 @@ impl World {
 
 fn containers(pod: Pod) -> impl Iterator<Item = ContainerStatus> {
     pod.status
-        .and_then(|it| it.container_statuses)
+        .and_then(|status| status.container_statuses)
         .into_iter()
         .flatten()
 }
 
 fn exits(pod: Pod) -> impl Iterator<Item = ContainerStateTerminated> {
-    let states = containers(pod).flat_map(|it| [it.state, it.last_state]);
+    let states = containers(pod).flat_map(|container| [container.state, container.last_state]);
     states.filter_map(|state| state?.terminated)
 }
 

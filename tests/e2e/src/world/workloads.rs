@@ -73,13 +73,14 @@ impl World {
             .list(&params)
             .await?
             .into_iter()
-            .flat_map(|it| it.endpoints);
-        let ready = endpoints.filter(|it| {
-            it.conditions
+            .flat_map(|slice| slice.endpoints);
+        let ready = endpoints.filter(|endpoint| {
+            endpoint
+                .conditions
                 .as_ref()
-                .is_some_and(|it| it.ready == Some(true))
+                .is_some_and(|conditions| conditions.ready == Some(true))
         });
-        Ok(ready.filter_map(|it| it.node_name).collect())
+        Ok(ready.filter_map(|endpoint| endpoint.node_name).collect())
     }
 
     /// Whether the web server on that node is Ready.
@@ -102,6 +103,6 @@ pub fn is_ready(pod: &Pod) -> bool {
     let mut conditions = pod
         .status
         .iter()
-        .flat_map(|it| it.conditions.iter().flatten());
-    conditions.any(|it| it.type_ == "Ready" && it.status == "True")
+        .flat_map(|status| status.conditions.iter().flatten());
+    conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
 }

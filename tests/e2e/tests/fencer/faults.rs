@@ -69,7 +69,7 @@ async fn nothing_is_released(lab: &Lab) -> anyhow::Result<bool> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failing_bmc_stalls_its_fence_until_it_is_repaired() {
     let names = FAULTS.iter().map(|fault| fault.0).chain([CONTROL]);
-    let lab = Lab::start(names.map(|it| (it.to_owned(), Script::new())).collect()).await;
+    let lab = Lab::start(names.map(|name| (name.to_owned(), Script::new())).collect()).await;
     let (bmcs, client) = (&lab.bmcs, &lab.client);
     lab.store_wrong_secrets().await;
     for (name, fault, ..) in FAULTS {
@@ -126,9 +126,13 @@ async fn wait_stalled(client: &kube::Client, name: &str, phase: Phase, words: &s
     let what = format!("the fence of {name} to stall with {reason}");
     let stalled = eventually(2 * SOON, &what, async || {
         let status = wait_fence(client, name, phase, words).await;
-        let stalled = status.conditions.iter().find(|it| it.type_ == "Stalled");
-        let fits = stalled.is_some_and(|it| it.status == true.into() && it.reason == reason);
-        anyhow::ensure!(fits, "{stalled:?}");
+        let stalled = status
+            .conditions
+            .iter()
+            .find(|condition| condition.type_ == "Stalled");
+        let matches = stalled
+            .is_some_and(|condition| condition.status == true.into() && condition.reason == reason);
+        anyhow::ensure!(matches, "{stalled:?}");
         Ok(Some(()))
     });
     stalled.await.unwrap();

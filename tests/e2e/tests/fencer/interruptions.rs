@@ -26,7 +26,7 @@ fn once_aborted(event: Event) -> Script {
     [(Step::Tainted, Event::Return), (Step::Aborted, event)].into()
 }
 
-async fn play(scripts: Vec<(String, Script)>) -> Lab {
+async fn run_scripts(scripts: Vec<(String, Script)>) -> Lab {
     let lab = Lab::start(scripts.clone()).await;
     let mut method = lab.bmcs.redfish_method(0);
     method["timeoutSeconds"] = json!(15);
@@ -34,7 +34,7 @@ async fn play(scripts: Vec<(String, Script)>) -> Lab {
     // A fence that may have sent a power command stays open for a minute after its timeout.
     let recovery = eventually(8 * SOON, "every node to recover", async || {
         for machine in lab.machines.values() {
-            machine.lock().await.has_recovered().await?;
+            machine.lock().await.ensure_recovered().await?;
             // The machines and the fencer need the API server too.
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
@@ -56,9 +56,12 @@ async fn play(scripts: Vec<(String, Script)>) -> Lab {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_fencer_is_killed_at_every_step() {
-    let lab = play(vec![
-        ("completed".into(), STEPS.map(|it| (it, Event::Kill)).into()),
+async fn a_fence_recovers_from_a_fencer_crash_at_every_step() {
+    let lab = run_scripts(vec![
+        (
+            "completed".into(),
+            STEPS.map(|step| (step, Event::Kill)).into(),
+        ),
         ("aborted".into(), once_aborted(Event::Kill)),
     ])
     .await;
@@ -68,7 +71,7 @@ async fn the_fencer_is_killed_at_every_step() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "fences 44 machines for minutes; .ci/full runs it"]
-async fn the_node_returns_is_deleted_or_is_created_again_at_every_step() {
+async fn a_fence_ends_safely_if_its_node_returns_or_is_deleted_at_any_step() {
     let mut scripts = Vec::new();
     for event in [
         Event::Return,
@@ -80,5 +83,5 @@ async fn the_node_returns_is_deleted_or_is_created_again_at_every_step() {
         scripts.extend(STEPS.map(|step| (name(step), [(step, event)].into())));
         scripts.push((name(Step::Aborted), once_aborted(event)));
     }
-    play(scripts).await;
+    run_scripts(scripts).await;
 }

@@ -147,12 +147,12 @@ impl Lab {
                 .get("workers")
                 .await?
                 .status
-                .and_then(|it| it.fencing))
+                .and_then(|status| status.fencing))
         };
         let check = eventually(SOON, "the policy to be checked", checked).await;
         let warnings = check.unwrap().warnings.into_iter();
         warnings
-            .map(|it| format!("{} {}", it.method, it.reason))
+            .map(|warning| format!("{} {}", warning.method, warning.reason))
             .collect()
     }
 
@@ -232,7 +232,7 @@ impl Lab {
         let power = async {
             loop {
                 for machine in self.machines.values() {
-                    machine.lock().await.obey_bmc(self).await;
+                    machine.lock().await.apply_bmc_command(self).await;
                 }
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }

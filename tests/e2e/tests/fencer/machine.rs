@@ -174,7 +174,7 @@ impl Machine {
         self.queries += 1;
         let step = self.step(lab).await;
         let event = match self.script.front() {
-            Some((due, _)) if step == Some(*due) => self.script.pop_front().map(|it| it.1),
+            Some((due, _)) if step == Some(*due) => self.script.pop_front().map(|(_, event)| event),
             _ => (step == Some(Step::Returning) && !self.reachable).then_some(Event::Return),
         };
         match event {
@@ -220,7 +220,7 @@ impl Machine {
         lab.bmcs.report(&self.name, true);
     }
 
-    pub(crate) async fn obey_bmc(&mut self, lab: &Lab) {
+    pub(crate) async fn apply_bmc_command(&mut self, lab: &Lab) {
         match lab.bmcs.take_command(&self.name) {
             None => {}
             Some(true) => self.power_on(lab),
@@ -235,12 +235,13 @@ impl Machine {
     }
 
     /// Fails until the script has run, the fence has ended, and only the user's taint is left.
-    pub(crate) async fn has_recovered(&self) -> anyhow::Result<()> {
+    pub(crate) async fn ensure_recovered(&self) -> anyhow::Result<()> {
         let (name, script) = (&self.name, &self.script);
         let fence = self.fences.get_opt(name).await?;
         let status = fence.as_ref().and_then(|fence| fence.status.as_ref());
         let state = status.map(|status| (status.phase, &status.message));
-        let ended = state.is_none_or(|it| matches!(it.0, Phase::Completed | Phase::Aborted));
+        let ended =
+            state.is_none_or(|(phase, _)| matches!(phase, Phase::Completed | Phase::Aborted));
         anyhow::ensure!(script.is_empty() && ended, "{name}: {state:?} {script:?}");
         let Some(node) = self.node().await else {
             anyhow::ensure!(fence.is_none(), "{name}: the fence has outlived its Node");
@@ -253,7 +254,7 @@ impl Machine {
         );
         let taints = node.spec.unwrap().taints.unwrap();
         anyhow::ensure!(
-            taints.iter().any(|it| it.key == OTHER_TAINT),
+            taints.iter().any(|taint| taint.key == OTHER_TAINT),
             "{name}: {taints:?}"
         );
         Ok(())

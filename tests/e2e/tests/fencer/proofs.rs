@@ -87,9 +87,9 @@ fn methods(lab: &Lab) -> Value {
 async fn only_a_machine_that_must_boot_again_is_released() {
     let names = FENCED
         .into_iter()
-        .chain(STALLED.map(|it| it.0))
+        .chain(STALLED.map(|(name, ..)| name))
         .chain([ACCEPTED]);
-    let lab = Lab::start_alone(names.map(|it| (it.to_owned(), Script::new())).collect()).await;
+    let lab = Lab::start_alone(names.map(|name| (name.to_owned(), Script::new())).collect()).await;
     let (bmcs, client) = (&lab.bmcs, &lab.client);
     bmcs.start_devices().await;
     lab.store_wrong_secrets().await;

@@ -21,7 +21,7 @@ async fn instances_that_stop_together_are_released_whoever_marked_them() {
     let lab = Lab::start(
         names
             .clone()
-            .map(|it| (it.to_owned(), Script::new()))
+            .map(|name| (name.to_owned(), Script::new()))
             .collect(),
     )
     .await;

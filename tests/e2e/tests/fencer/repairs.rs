@@ -92,7 +92,7 @@ async fn only_a_new_onset_gets_another_repair(lab: &Lab) {
 #[tokio::test(flavor = "multi_thread")]
 async fn released_workers_are_deleted_one_at_a_time_and_only_with_the_permission() {
     let names = ["a", "b", "master"];
-    let lab = Lab::start(names.map(|it| (it.to_owned(), Script::new())).into()).await;
+    let lab = Lab::start(names.map(|name| (name.to_owned(), Script::new())).into()).await;
     lab.cluster
         .kubectl("label node master node.kubernetes.io/microk8s-controlplane=")
         .await;

@@ -45,7 +45,7 @@ async fn announce_shutdowns(lab: &Lab) {
     report_ready(lab, "announced", "Unknown", "").await;
 }
 
-async fn do_routine_work(lab: &Lab) {
+async fn drain_and_remove_nodes(lab: &Lab) {
     let owner =
         json!({"apiVersion": "example.test/v1", "kind": "DaemonSet", "name": "d", "uid": "u"});
     let daemon = json!({"metadata": {"ownerReferences": [owner]}});
@@ -74,11 +74,11 @@ async fn do_routine_work(lab: &Lab) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes over a minute; .ci/full runs it"]
-async fn a_node_that_left_on_purpose_is_neither_cut_early_nor_powered_on() {
+async fn a_node_in_a_planned_shutdown_is_neither_powered_off_early_nor_powered_on() {
     let names = WAITING.into_iter().chain(EMPTY).chain(OFF).chain([HUNG]);
-    let lab = Lab::start(names.map(|it| (it.to_owned(), Script::new())).collect()).await;
+    let lab = Lab::start(names.map(|name| (name.to_owned(), Script::new())).collect()).await;
     let client = &lab.client;
-    do_routine_work(&lab).await;
+    drain_and_remove_nodes(&lab).await;
     lab.set_policy(json!([lab.bmcs.redfish_method(0)]), "Always")
         .await;
     lab.run(async {
@@ -126,7 +126,12 @@ async fn a_node_that_left_on_purpose_is_neither_cut_early_nor_powered_on() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_its_own_breakers_block_a_fence_and_observe_mode_never_pages() {
-    let lab = Lab::start(["a", "b"].map(|it| (it.to_owned(), Script::new())).into()).await;
+    let lab = Lab::start(
+        ["a", "b"]
+            .map(|name| (name.to_owned(), Script::new()))
+            .into(),
+    )
+    .await;
     lab.set_policy(json!([]), "Never").await;
     let limit = r#"patch nodelivenesspolicy workers --type=merge -p {"spec":{"maxMarked":1}}"#;
     lab.cluster.kubectl(limit).await;

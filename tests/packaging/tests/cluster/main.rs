@@ -28,7 +28,7 @@ const OVERLAYS: [&str; 8] = [
     "spiffe",
 ];
 
-/// What a cluster with SPIRE has; its own schema does not concern us.
+/// SPIRE's CRD, without its schema.
 fn cluster_spiffe_ids() -> Value {
     let schema = json!({ "type": "object", "x-kubernetes-preserve-unknown-fields": true });
     json!({
@@ -71,13 +71,13 @@ async fn run_helm(cluster: &ControlPlane, command: &str, arguments: &[&str]) -> 
 
 #[tokio::test]
 #[ignore = "takes over a minute; .ci/full runs it"]
-async fn the_api_server_takes_every_installation() {
+async fn the_api_server_accepts_every_installation() {
     apply_in_turn(&OVERLAYS).await;
 }
 
 #[tokio::test]
 #[ignore = "needs Kubernetes 1.37, which .ci/full builds"]
-async fn the_api_server_takes_pod_certificates() {
+async fn the_api_server_accepts_pod_certificates() {
     apply_in_turn(&["pod-certificates", "pod-network"]).await;
 }
 
@@ -138,9 +138,9 @@ async fn a_second_apply_changes_no_admission_policy() {
     assert!(changed.is_empty() && !unchanged.is_empty(), "{output}");
 }
 
-/// Helm installs, and an upgrade leaves the mesh's CA alone: a new one would cut every member off.
+/// A new CA would disconnect every member.
 #[tokio::test]
-async fn helm_installs_and_upgrades() {
+async fn a_helm_upgrade_keeps_the_ca() {
     let cluster = ControlPlane::start(Options::machine()).await.unwrap();
     run_helm(&cluster, "install", &["--create-namespace"]).await;
     let filled = r#"{"data": {"ca.key": "a2V5"}}"#;

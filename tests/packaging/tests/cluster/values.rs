@@ -106,7 +106,7 @@ async fn a_small_cluster_gets_one_aggregator_per_node_and_a_note() {
 
 /// With the user's tolerations, the policy admits a heartbeat request and still protects the others.
 #[tokio::test]
-async fn the_api_server_takes_every_value_and_then_a_heartbeat_request() {
+async fn the_api_server_accepts_every_value_and_then_a_heartbeat_request() {
     let cluster = ControlPlane::start(Options::machine()).await.unwrap();
     let values = repository().join("tests/packaging/every-value.yaml");
     run_helm(
@@ -145,7 +145,7 @@ async fn the_api_server_takes_every_value_and_then_a_heartbeat_request() {
     };
     eventually(Duration::from_mins(1), "the policy to apply", async || {
         let refusal = set_seconds(1, "spot").await.err();
-        Ok(refusal.filter(|it| it.to_string().contains("tolerations other than")))
+        Ok(refusal.filter(|error| error.to_string().contains("tolerations other than")))
     })
     .await
     .unwrap();

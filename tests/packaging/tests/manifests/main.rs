@@ -101,15 +101,15 @@ fn sort_named(value: &mut Value) {
 }
 
 #[track_caller]
-fn assert_same(what: &str, ours: &Objects, theirs: &Objects) {
+fn assert_same(what: &str, expected: &Objects, actual: &Objects) {
     assert!(
-        ours.keys().eq(theirs.keys()),
+        expected.keys().eq(actual.keys()),
         "{what}: {:?} and {:?}",
-        ours.keys(),
-        theirs.keys()
+        expected.keys(),
+        actual.keys()
     );
-    for (name, object) in ours {
-        assert_eq!(object, &theirs[name], "{what}: {name} differs");
+    for (name, object) in expected {
+        assert_eq!(object, &actual[name], "{what}: {name} differs");
     }
 }
 
@@ -125,7 +125,7 @@ fn the_chart_and_kustomize_make_the_same_objects() {
             assert!(by_kustomize.remove(&name).is_some());
         }
         let mut by_helm = by_name(template(values).unwrap());
-        // The settings that pods have read, which kustomize does not note.
+        // Only the chart annotates pods with their settings.
         for object in by_helm.values_mut() {
             let Some(Value::Object(pod)) = object.pointer_mut("/spec/template/metadata") else {
                 continue;
@@ -143,7 +143,7 @@ fn the_chart_and_kustomize_make_the_same_objects() {
 
 /// Settings are read at startup, so `helm upgrade` replaces exactly the pods whose settings changed.
 #[test]
-fn another_mode_replaces_the_aggregators_alone() {
+fn a_mode_change_replaces_only_the_aggregators() {
     let pods = |values: &str, name: &str| {
         let objects = by_name(template(values).unwrap());
         objects[name]["spec"]["template"].clone()
@@ -167,7 +167,11 @@ fn all_three_workloads_get_the_pod_network_port() {
         let pod =
             &objects[&format!("{kind}/swimlet-system/swimlet-{workload}")]["spec"]["template"];
         let variables = pod["spec"]["containers"][0]["env"].as_array().unwrap();
-        variables.iter().find(|it| it["name"] == name).unwrap()["value"].clone()
+        variables
+            .iter()
+            .find(|variable| variable["name"] == name)
+            .unwrap()["value"]
+            .clone()
     };
     let probe = "DaemonSet/network-probe";
     for workload in ["DaemonSet/agent", "Deployment/aggregator", probe] {
@@ -230,7 +234,9 @@ fn the_node_mark_delay_is_a_bounded_duration_and_replaces_only_the_aggregators()
     let delayed = render(json!("40s")).unwrap();
     let config = "ConfigMap/swimlet-system/swimlet";
     assert_eq!(delayed[config]["data"]["node-mark-delay"], "40s");
-    let changed = default.keys().filter(|it| default[*it] != delayed[*it]);
+    let changed = default
+        .keys()
+        .filter(|name| default[*name] != delayed[*name]);
     let aggregator = "Deployment/swimlet-system/swimlet-aggregator";
     assert_eq!(changed.collect::<Vec<_>>(), [config, aggregator]);
     for invalid in [json!(40), json!("40"), json!("301s"), json!("6m")] {
@@ -297,15 +303,16 @@ fn the_fencer_reads_only_the_listed_secrets() {
 fn no_deployment_has_an_empty_dir_except_for_the_spiffe_sidecar() {
     for (path, values, _) in INSTALLATIONS {
         let objects = template(values).unwrap();
-        let mut deployments = objects.iter().filter(|it| it["kind"] == "Deployment");
-        let has_one = deployments.any(|it| it.to_string().contains("emptyDir"));
+        let mut deployments = objects
+            .iter()
+            .filter(|object| object["kind"] == "Deployment");
+        let has_one = deployments.any(|deployment| deployment.to_string().contains("emptyDir"));
         assert_eq!(has_one, path.ends_with("spiffe"), "{path}");
     }
 }
 
-/// The chart and kustomize also agree on the monitoring objects.
 #[test]
-fn the_chart_brings_the_monitoring_too() {
+fn the_chart_and_kustomize_make_the_same_monitoring_objects() {
     let without = by_name(template("{}").unwrap());
     let mut with = by_name(template(r#"{"monitoring": true}"#).unwrap());
     with.retain(|name, _| !without.contains_key(name));
@@ -325,9 +332,9 @@ fn no_manifest_has_a_variable_that_flux_would_substitute() {
     }
 }
 
-/// Guards alerts against a Prometheus Operator that selects only objects with its own label.
+/// A Prometheus Operator may select only the objects that have its own label.
 #[test]
-fn what_the_operator_reads_bears_the_labels_that_it_wants() {
+fn monitoring_labels_reach_the_prometheus_operators_objects() {
     let values = r#"{"monitoring": true, "monitoringLabels": {"release": "kps"}}"#;
     let objects = template(values).unwrap();
     let mut labelled = objects
@@ -350,11 +357,11 @@ fn what_the_operator_reads_bears_the_labels_that_it_wants() {
 
 /// In another namespace nothing points to the usual one, and the chart does not own the namespace.
 #[test]
-fn a_release_may_live_in_any_namespace() {
+fn the_chart_installs_into_any_namespace() {
     for argument in ["--namespace=elsewhere", "--set=namespace=elsewhere"] {
         let arguments = [argument, "--set=monitoring=true"];
         let objects = render(&repository().join("daemonset"), &arguments).unwrap();
-        assert!(objects.iter().all(|it| it["kind"] != "Namespace"));
+        assert!(objects.iter().all(|object| object["kind"] != "Namespace"));
         let text = json!(objects).to_string();
         assert!(text.contains("swimlet-mesh.elsewhere.svc:10271"), "{text}");
         assert!(!text.contains("swimlet-system"), "{text}");
@@ -372,9 +379,9 @@ fn plain_helm_template_makes_a_whole_installation() {
     assert_same("helm template", &expected, &plain);
 }
 
-/// No value is dropped: a typing error would leave a cluster with the default.
+/// A misspelt value that Helm ignored would leave the cluster with the default.
 #[test]
-fn wrong_values_are_refused_with_what_to_do() {
+fn invalid_values_are_rejected_with_advice() {
     for (values, words) in [
         (r#"{"mod": "enforce"}"#, "mod"),
         (r#"{"mode": "write"}"#, "mode"),
@@ -422,15 +429,18 @@ fn wrong_values_are_refused_with_what_to_do() {
     }
 }
 
-/// A field that a release does not know is dropped by it, or the object is refused.
+/// A Kubernetes release drops a field that it does not know, or rejects the object.
 #[test]
 fn every_supported_release_knows_every_field() {
     let mut checked = 0;
     for (folder, _, oldest) in INSTALLATIONS {
         let objects = kustomize(folder).unwrap();
-        for (release, _) in RELEASES.into_iter().filter(|it| it.0 >= oldest) {
+        for (release, _) in RELEASES
+            .into_iter()
+            .filter(|(release, _)| *release >= oldest)
+        {
             let schemas = Schemas::of(release).unwrap();
-            for object in objects.iter().filter(|it| is_built_in(it)) {
+            for object in objects.iter().filter(|object| is_built_in(object)) {
                 let faults = schemas.faults(object);
                 assert!(faults.is_empty(), "{folder} on {release}: {faults:#?}");
                 checked += 1;
@@ -442,7 +452,7 @@ fn every_supported_release_knows_every_field() {
 
 /// The check above can fail, and the schemas are those of their releases.
 #[test]
-fn faults_are_found() {
+fn the_schema_check_finds_invalid_fields() {
     let object = |spec: Value| json!({ "apiVersion": "v1", "kind": "Service", "spec": spec });
     let schemas = Schemas::of("1.33").unwrap();
     for (spec, fault) in [
@@ -457,7 +467,10 @@ fn faults_are_found() {
         assert!(faults.contains(fault), "{faults}");
     }
     let objects = kustomize("daemonset/overlays/pod-certificates").unwrap();
-    let faults: Vec<_> = objects.iter().flat_map(|it| schemas.faults(it)).collect();
+    let faults: Vec<_> = objects
+        .iter()
+        .flat_map(|object| schemas.faults(object))
+        .collect();
     assert!(
         faults.join("\n").contains("no field podCertificate"),
         "{faults:?}"
@@ -470,11 +483,13 @@ fn the_openshift_command_names_the_service_account_of_every_pod() {
     let guide = std::fs::read_to_string(repository().join("docs/start.md")).unwrap();
     let command = guide
         .lines()
-        .find(|it| it.contains("add-scc-to-user"))
+        .find(|line| line.contains("add-scc-to-user"))
         .unwrap();
     let values = r#"{"fencer": {"enabled": true}, "podNetwork": {"enabled": true}, "connectionCleaner": {"enabled": true}}"#;
     let objects = template(values).unwrap();
-    let pods = objects.iter().map(|it| &it["spec"]["template"]["spec"]);
+    let pods = objects
+        .iter()
+        .map(|object| &object["spec"]["template"]["spec"]);
     let accounts = Vec::from_iter(pods.filter_map(|pod| pod["serviceAccountName"].as_str()));
     assert_eq!(command.matches(" -z ").count(), accounts.len(), "{command}");
     for name in accounts {
@@ -498,9 +513,8 @@ fn aggregators_may_patch_slices_on_openshift_but_create_none() {
     }
 }
 
-/// One version: that of the code.
 #[test]
-fn manifests_and_chart_are_of_this_version() {
+fn the_manifests_and_the_chart_have_the_crates_version() {
     let chart = std::fs::read_to_string(repository().join("daemonset/Chart.yaml")).unwrap();
     let chart: Value = serde_saphyr::from_str(&chart).unwrap();
     let version = env!("CARGO_PKG_VERSION");
@@ -510,7 +524,9 @@ fn manifests_and_chart_are_of_this_version() {
     );
     let image = json!(format!("swimlet:{version}"));
     let objects = kustomize("daemonset").unwrap();
-    let pods = objects.iter().map(|it| &it["spec"]["template"]["spec"]);
+    let pods = objects
+        .iter()
+        .map(|object| &object["spec"]["template"]["spec"]);
     let images = pods.filter_map(|pod| pod["containers"][0].get("image"));
     assert_eq!(images.collect::<Vec<_>>(), [&image, &image]);
 }

@@ -20,10 +20,10 @@ fn every_value() -> Value {
 
 /// The DaemonSet or Deployment of a role.
 fn workload(objects: &[Value], role: &str) -> Value {
-    let is_it = |it: &&Value| {
-        it["spec"]["template"]["metadata"]["labels"]["app.kubernetes.io/component"] == role
+    let is_workload = |object: &&Value| {
+        object["spec"]["template"]["metadata"]["labels"]["app.kubernetes.io/component"] == role
     };
-    objects.iter().find(is_it).unwrap().clone()
+    objects.iter().find(is_workload).unwrap().clone()
 }
 
 fn pod(objects: &[Value], role: &str) -> Value {
@@ -36,7 +36,7 @@ fn items(list: &Value) -> Vec<Value> {
 
 fn named(list: &Value, name: &str) -> Value {
     let mut found = items(list);
-    found.retain(|it| it["name"] == name);
+    found.retain(|item| item["name"] == name);
     assert_eq!(found.len(), 1, "{name} in {list}");
     found.remove(0)
 }
@@ -58,7 +58,7 @@ fn terms(pod: &Value) -> Vec<Vec<Value>> {
     let terms = items(&required["nodeSelectorTerms"]);
     terms
         .iter()
-        .map(|it| items(&it["matchExpressions"]))
+        .map(|term| items(&term["matchExpressions"]))
         .collect()
 }
 
@@ -157,7 +157,10 @@ fn a_users_affinity_only_narrows_the_built_in_one() {
         assert_eq!(terms(&changed).len(), given.len());
         for (term, given) in terms(&changed).iter().zip(given) {
             assert!(
-                built_in.iter().chain(&given).all(|it| term.contains(it)),
+                built_in
+                    .iter()
+                    .chain(&given)
+                    .all(|expression| term.contains(expression)),
                 "{term:?}"
             );
         }
@@ -180,7 +183,7 @@ fn every_installation_runs_only_on_linux() {
     for objects in installations.into_iter().chain([customized]) {
         for pod in ROLES.map(|role| pod(&objects, role)) {
             let terms = terms(&pod);
-            let by_affinity = !terms.is_empty() && terms.iter().all(|it| it.contains(&linux));
+            let by_affinity = !terms.is_empty() && terms.iter().all(|term| term.contains(&linux));
             assert!(
                 by_affinity || pod["nodeSelector"]["kubernetes.io/os"] == "linux",
                 "{pod}"
@@ -254,10 +257,13 @@ fn other_ports_reach_everything_that_uses_them() {
                 "swimlet-mesh.swimlet-system.svc:7001"
             );
         }
-        let service = objects.iter().find(|it| it["kind"] == "Service").unwrap();
+        let service = objects
+            .iter()
+            .find(|object| object["kind"] == "Service")
+            .unwrap();
         assert_eq!(named(&service["spec"]["ports"], "mesh")["port"], 7001);
         // Alert descriptions name the default ports in prose.
-        objects.retain(|it| it["kind"] != "PrometheusRule");
+        objects.retain(|object| object["kind"] != "PrometheusRule");
         for object in objects.iter().map(Value::to_string) {
             let has = |port: u16| object.contains(&port.to_string());
             assert!(!(10_270..=10_273).any(has), "{object}");
@@ -348,7 +354,7 @@ fn the_cleaner_gets_its_values_two_capabilities_and_no_role() {
         "spc_t"
     );
     assert!(cleaner["hostPID"].is_null());
-    let is_bound = |it: &Value| it["subjects"].to_string().contains("cleaner");
+    let is_bound = |binding: &Value| binding["subjects"].to_string().contains("cleaner");
     assert!(!objects.iter().any(is_bound));
 }
 

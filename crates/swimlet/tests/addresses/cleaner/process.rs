@@ -16,7 +16,7 @@ use swimlet_telemetry::catalogue::cleaner::{ADDRESSES, SWEEPS};
 use swimlet_transport::ca::Authority;
 use swimlet_transport::{Config, Credentials, Event, OpaqueEvent, OpaqueReceiver, Transport};
 
-use super::{DEAD, Lab, Pair, TO_THE_DEAD, assert_works, connect, was_aborted};
+use super::{DEAD, Lab, Pair, TO_DEAD_POD, assert_works, connect, was_aborted};
 use crate::agents::DAY;
 use crate::{Running, SOON};
 
@@ -79,7 +79,7 @@ async fn crash_under(name: &str, program: &Path) -> Closed {
         .run(&format!("ip address add {POD}/24 dev eth0"));
     let kubelet = TcpListener::bind("[::]:10250").unwrap();
     let to_the_kubelet = connect(&lab.network.verifier, "10.0.2.2:10250", &kubelet);
-    let to_the_api_server = TO_THE_DEAD.map(|address| lab.connect(address));
+    let to_the_api_server = TO_DEAD_POD.map(|address| lab.connect(address));
     let to_the_pod = lab.connect(&format!("{POD}:8080"));
     let mut to_a_live_server = lab.connect("10.96.0.3:80");
     lab.crash();

@@ -62,7 +62,13 @@ impl Script {
     fn check(&self) -> (Vec<Rule>, Tally) {
         let (violations, checker) = check(&self.0, Duration::from_mins(5), Leases::Default);
         let tally = checker.tally().clone();
-        (violations.iter().map(|(_, it)| it.rule).collect(), tally)
+        (
+            violations
+                .iter()
+                .map(|(_, violation)| violation.rule)
+                .collect(),
+            tally,
+        )
     }
 }
 
@@ -83,13 +89,13 @@ fn each_fault_on_the_leaders_node_has_its_truth() {
     };
     for kind in Kind::ALL {
         let cluster = Script::new().fault(kind, LEADER, 20, 40).truth(30);
-        let row = |it: Node| {
+        let row = |node: Node| {
             let can_write = cluster.can_write;
             (
-                it.can_renew,
-                it.answers,
-                it.has_peers,
-                it.can_echo,
+                node.can_renew,
+                node.answers,
+                node.has_peers,
+                node.can_echo,
                 can_write,
             )
         };
@@ -117,7 +123,7 @@ fn a_fault_is_uncertain_while_it_is_applied_or_undone() {
 }
 
 #[test]
-fn a_watch_may_stay_deaf_for_as_long_as_its_packets_were_dropped() {
+fn a_watch_may_stall_for_as_long_as_its_packets_were_dropped() {
     let can_echo = |kind, to, at| {
         let script = Script::new().fault(kind, WORKER, 20, to);
         script.truth(at).nodes[WORKER].can_echo
@@ -139,8 +145,8 @@ fn a_restarted_aggregator_is_not_the_leader_until_it_is_elected() {
 }
 
 #[test]
-fn every_node_failure_is_held_to_the_deadline() {
-    for kind in Kind::ALL.into_iter().filter(|it| it.is_node_failure()) {
+fn every_node_failure_must_be_marked_by_the_deadline() {
+    for kind in Kind::ALL.into_iter().filter(|kind| kind.is_node_failure()) {
         let failure = || Script::new().fault(kind, WORKER, 20, 200);
         let (rules, tally) = failure().unknown(104, WORKER, "Any").check();
         assert_eq!((rules, tally.not_later.held), (vec![], 1), "{kind}");
@@ -175,7 +181,7 @@ fn a_roll_out_that_deletes_the_pod_of_a_failed_node_is_no_excuse() {
 }
 
 #[test]
-fn a_mark_of_a_live_node_is_wrong_unless_kubernetes_made_it() {
+fn a_mark_of_a_live_node_is_a_false_positive_unless_kubernetes_made_it() {
     let cut_off = || Script::new().fault(Kind::PeersBlocked, WORKER, 20, 100);
     let (rules, _) = cut_off().unknown(70, WORKER, "Any").check();
     assert_eq!(rules, [Rule::NotWrong]);
@@ -202,7 +208,7 @@ fn a_webhook_excuses_a_false_mark_only_if_it_is_down_for_50_s_with_leases_off() 
 
 #[test]
 fn an_early_mark_is_hasty_only_if_the_host_answers() {
-    for kind in Kind::ALL.into_iter().filter(|it| it.is_node_failure()) {
+    for kind in Kind::ALL.into_iter().filter(|kind| kind.is_node_failure()) {
         let script = Script::new().fault(kind, WORKER, 20, 200);
         let (rules, _) = script.unknown(68, WORKER, "Any").check();
         let is_silent = [Kind::Power, Kind::Cable, Kind::Suspended].contains(&kind);
