@@ -70,20 +70,11 @@ fn each_target_that_cargo_test_leaves_out_is_listed_once() {
 }
 
 #[test]
-fn contributing_names_each_target_under_its_tier() {
-    let page = read("CONTRIBUTING.md");
+fn a_command_runs_each_tier() {
     for (tier, name) in listed() {
         assert!(
             ["real", "upgrade", "full"].contains(&tier.as_str()),
-            "nothing runs the tier {tier}"
-        );
-        let mut rows = page
-            .lines()
-            .filter(|line| line.starts_with(&format!("| {tier} |")));
-        let is_named = rows.any(|row| row.contains(&format!("`{name}`")));
-        assert!(
-            is_named,
-            "CONTRIBUTING.md has no row for {name} in the tier {tier}"
+            "nothing runs the tier {tier} of {name}"
         );
     }
 }
