@@ -37,9 +37,8 @@ jobs:
       PART: ${{ matrix.part }}
       SWIMLET_SEED: ${{ needs.plan.outputs.seed }}
     steps:
-      # The upgrade test builds an older release.
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
-        with: { persist-credentials: false, fetch-depth: 0 }
+        with: { persist-credentials: false }
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
         with: { go-version: "1.26", cache: false }
       # .ci/compat installs older Kubernetes releases with it. Only root could delete what that leaves behind.

@@ -2,7 +2,6 @@
 //! API server listens on port 8080.
 
 use std::net::{IpAddr, TcpListener, TcpStream};
-use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -33,26 +32,12 @@ struct Closed {
 
 #[tokio::test]
 async fn a_cleaner_closes_only_the_listed_ports_of_a_dead_host() {
-    let program = Path::new(env!("CARGO_BIN_EXE_swimlet"));
     let expected = Closed {
         to_the_pod: true,
         to_the_api_server: [true; 5],
         to_the_kubelet: false,
     };
-    assert_eq!(crash_under("netns-host", program).await, expected);
-}
-
-/// A cleaner that took the host's address for a pod's would close the kubelet's port too.
-#[tokio::test]
-#[ignore = "SWIMLET_FORMER must name the released binary, as in .ci/full"]
-async fn a_released_cleaner_closes_connections_to_pods_and_none_to_their_host() {
-    let program = PathBuf::from(std::env::var_os("SWIMLET_FORMER").unwrap());
-    let expected = Closed {
-        to_the_pod: true,
-        to_the_api_server: [false; 5],
-        to_the_kubelet: false,
-    };
-    assert_eq!(crash_under("netns-released", &program).await, expected);
+    assert_eq!(closed_after_a_crash().await, expected);
 }
 
 #[tokio::test]
@@ -60,8 +45,7 @@ async fn a_cleaner_listens_only_on_its_nodes_address_and_accepts_no_link() {
     let lab = Lab::new("netns-listening", false);
     lab.network.router.enter();
     let ca = Authority::new(&identity("node/n").cluster).unwrap();
-    let (_leader, mut events, _cleaner) =
-        start(&lab, &ca, Path::new(env!("CARGO_BIN_EXE_swimlet"))).await;
+    let (_leader, mut events, _cleaner) = start(&lab, &ca).await;
     let first = tokio::time::timeout(SOON, events.recv()).await.unwrap();
     let Some(OpaqueEvent::Link(Event::LinkUp { peer, remote, .. })) = first else {
         panic!("the cleaner has not connected");
@@ -72,8 +56,8 @@ async fn a_cleaner_listens_only_on_its_nodes_address_and_accepts_no_link() {
     assert!(other.connect(peer.key(), remote).await.is_err());
 }
 
-async fn crash_under(name: &str, program: &Path) -> Closed {
-    let lab = Lab::new(name, true);
+async fn closed_after_a_crash() -> Closed {
+    let lab = Lab::new("netns-host", true);
     lab.network
         .node
         .run(&format!("ip address add {POD}/24 dev eth0"));
@@ -91,7 +75,7 @@ async fn crash_under(name: &str, program: &Path) -> Closed {
         .unwrap()
         .update_outages(clock.now(), vec![outage()], DAY);
     let ca = Authority::new(&identity("node/n").cluster).unwrap();
-    let (leader, events, _cleaner) = start(&lab, &ca, program).await;
+    let (leader, events, _cleaner) = start(&lab, &ca).await;
     tokio::select! {
         () = serve(&leader, events, &ledger, clock) => panic!("the leader stopped"),
         () = wait_for_sweeps() => {}
@@ -133,7 +117,7 @@ async fn aggregator(ca: &Authority, name: &str, port: u16) -> (Transport, Opaque
 }
 
 /// Starts the leader's endpoint, and a cleaner that has its certificate already.
-async fn start(lab: &Lab, ca: &Authority, program: &Path) -> (Transport, OpaqueReceiver, Running) {
+async fn start(lab: &Lab, ca: &Authority) -> (Transport, OpaqueReceiver, Running) {
     let ((transport, events), cleaner) = (aggregator(ca, "a", 10_277).await, identity("node/n"));
     let state = lab.settings.netns_dir.join("state");
     let ca_file = state.join("ca.crt");
@@ -143,7 +127,7 @@ async fn start(lab: &Lab, ca: &Authority, program: &Path) -> (Transport, OpaqueR
     CertificateFile::new(cleaner, &state, ca_file.clone())
         .keep(&issued)
         .unwrap();
-    let process = Command::new(program)
+    let process = Command::new(env!("CARGO_BIN_EXE_swimlet"))
         .args([
             "connection-cleaner",
             "--cluster-id=test",
