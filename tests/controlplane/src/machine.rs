@@ -12,7 +12,7 @@ use crate::cgroup::{self, CpuWeight};
 use crate::process::{Process, append};
 use crate::workdir::Workdir;
 
-pub(crate) const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/node/machine");
+const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/node/machine");
 /// What `node/machine` mounts over.
 const HIDDEN: [&str; 3] = ["/run/", "/var/lib/", "/var/log/"];
 /// A boot takes 0.1 s; these allow a minute.

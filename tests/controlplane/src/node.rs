@@ -147,13 +147,6 @@ impl Node {
         kubelet.expect("a node has a kubelet")
     }
 
-    /// The container runtime's process, as last started. Containers run on while it is frozen.
-    #[must_use]
-    #[expect(clippy::expect_used, reason = "`start` makes no node without one")]
-    pub fn containerd(&self) -> Process {
-        self.service("containerd").expect("a node has a runtime")
-    }
-
     /// Kills the kubelet, if it runs, and starts it again, as the service manager would.
     ///
     /// # Errors

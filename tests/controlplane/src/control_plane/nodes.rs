@@ -69,22 +69,9 @@ impl ControlPlane {
     /// # Errors
     /// When QEMU or mmdebstrap is missing, or the disk cannot be built.
     pub fn add_virtual_machine(&self, spec: &NodeSpec) -> Result<VirtualMachine> {
-        self.start_guest(spec, false)
-    }
-
-    /// Like [`Self::add_virtual_machine`], but the guest hosts a node in namespaces, as this machine
-    /// does. That tests such nodes with cgroup v2. The guest boots only once.
-    ///
-    /// # Errors
-    /// As for [`Self::add_virtual_machine`].
-    pub fn add_nested_node(&self, spec: &NodeSpec) -> Result<VirtualMachine> {
-        self.start_guest(spec, true)
-    }
-
-    fn start_guest(&self, spec: &NodeSpec, nested: bool) -> Result<VirtualMachine> {
         let host = self.boot_host(&spec.name, VirtualMachine::CPU_WEIGHT)?;
         let images = lock(&self.images).clone();
-        VirtualMachine::start(host, spec, &self.access(spec)?, &images, nested)
+        VirtualMachine::start(host, spec, &self.access(spec)?, &images)
     }
 
     /// Every node so far, control-plane nodes first.

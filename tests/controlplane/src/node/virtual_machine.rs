@@ -1,16 +1,14 @@
 //! A worker in QEMU, with Debian's kernel, systemd, cgroup v2 and AppArmor. The scripts in `vm/` build
 //! and run it.
 
-use std::fs::File;
-use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use serde_json::json;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::services::{self, write};
@@ -19,8 +17,7 @@ use crate::binary::Component;
 use crate::cgroup::CpuWeight;
 use crate::host::Host;
 use crate::image::BUSYBOX_IMAGE;
-use crate::machine;
-use crate::process::{Process, append, run};
+use crate::process::{Process, run};
 use crate::workdir::target_dir;
 
 /// The name of QEMU's process, whose log is the guest's console and journal.
@@ -36,14 +33,12 @@ impl VirtualMachine {
     /// An emulated CPU needs much more time than a worker's processes.
     pub(crate) const CPU_WEIGHT: CpuWeight = CpuWeight::CONTROL_PLANE;
 
-    /// Builds the disk, and starts QEMU on a host that has booted. If `nested`, the node's services run
-    /// in namespaces inside the guest.
+    /// Builds the disk, and starts QEMU on a host that has booted.
     pub(crate) fn start(
         host: Host,
         spec: &NodeSpec,
         access: &Access,
         images: &[PathBuf],
-        nested: bool,
     ) -> Result<Self> {
         ensure!(
             cfg!(target_arch = "x86_64"),
@@ -59,16 +54,11 @@ impl VirtualMachine {
         write_network(&host)?;
         write_runtime(&host, images)?;
         write_kubelet(&host, spec, access)?;
-        if nested {
-            write_nested(&host, spec, access, images)?;
-        }
 
         let mut disk = script("disk");
         disk.arg(debian.trim()).arg(host.folder());
         disk.args(images).arg(&access.ca_file);
         disk.args(["cni", "containerd.toml", "kubelet.json"].map(|name| host.folder().join(name)));
-        disk.arg(script("nested").get_program())
-            .arg(machine::SCRIPT);
         for (component, kubeconfig) in [
             (Component::Kubelet, &access.kubelet),
             (Component::Proxy, &access.proxy),
@@ -144,26 +134,6 @@ impl VirtualMachine {
         self.send(&logged).await.map(drop)
     }
 
-    /// Stops the disk until QEMU starts again. Its requests neither complete nor fail.
-    ///
-    /// # Errors
-    /// When QEMU does not run.
-    pub async fn hang_disk(&self) -> Result<()> {
-        // The path of a socket has at most 107 bytes, which the folder's may exceed.
-        let folder = File::open(self.0.folder())?;
-        let path = format!("/proc/self/fd/{}/monitor", folder.as_raw_fd());
-        let mut monitor = UnixStream::connect(path).await?;
-        let one_byte_a_second = b"block_set_io_throttle disk 1 0 0 0 0 0\ninfo block\n";
-        monitor.write_all(one_byte_a_second).await?;
-        let mut lines = BufReader::new(monitor).lines();
-        while let Some(line) = timeout(COMMAND_DEADLINE, lines.next_line()).await?? {
-            if line.contains(" bps=1 ") {
-                return Ok(());
-            }
-        }
-        bail!("QEMU did not throttle the disk")
-    }
-
     async fn send(&self, script: &str) -> Result<TcpStream> {
         let mut stream = TcpStream::connect((self.0.address(), SHELL_PORT)).await?;
         stream.write_all(script.as_bytes()).await?;
@@ -224,32 +194,10 @@ fn write_kubelet(host: &Host, spec: &NodeSpec, access: &Access) -> Result<()> {
     write_service(host, "kube-proxy", &services::proxy(host, spec, access)?)
 }
 
-/// Replaces the guest's runtime and kubelet by those of an ordinary test node.
-fn write_nested(host: &Host, spec: &NodeSpec, access: &Access, images: &[PathBuf]) -> Result<()> {
-    let line = |verb: &str, command: &Command| {
-        let mut nested = script("nested");
-        append(nested.arg(verb), command);
-        shell_line(&nested)
-    };
-    let mut boot = line("boot", &services::containerd(host)?);
-    boot.extend(
-        images
-            .iter()
-            .map(|image| line("run", &services::import(image))),
-    );
-    write(host, "guest/images", &boot)?;
-    let kubelet = line("run", &services::kubelet(host, spec, access)?);
-    write(host, "guest/kubelet", &kubelet).map(drop)
-}
-
 /// Writes the script of one of the services that `vm/disk` defines.
 fn write_service(host: &Host, name: &str, command: &Command) -> Result<()> {
-    let line = format!("exec{}", shell_line(command));
-    write(host, &format!("guest/{name}"), &line).map(drop)
-}
-
-fn shell_line(command: &Command) -> String {
     let words = std::iter::once(command.get_program()).chain(command.get_args());
     let quoted = words.map(|word| format!(" '{}'", word.to_string_lossy().replace('\'', r"'\''")));
-    String::from_iter(quoted) + "\n"
+    let line = format!("exec{}\n", String::from_iter(quoted));
+    write(host, &format!("guest/{name}"), &line).map(drop)
 }

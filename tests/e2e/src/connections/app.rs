@@ -36,7 +36,7 @@ pub struct App {
 
 impl App {
     /// The image with the program `/apps`.
-    pub const IMAGE: &str = "example.test/apps:1";
+    const IMAGE: &str = "example.test/apps:1";
 
     /// Loads the pods' image on every node, unless the cluster has it.
     pub fn load_image(world: &World) {

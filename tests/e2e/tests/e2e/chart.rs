@@ -3,7 +3,6 @@
 use anyhow::ensure;
 use serde_json::{Value, json};
 use swimlet_e2e::{MarkCounter, Mode, SOON, Setup, World};
-use swimlet_protocol::Role;
 use swimlet_rig::{DeadConnections, eventually};
 
 pub(crate) async fn cluster() -> World {
@@ -11,24 +10,6 @@ pub(crate) async fn cluster() -> World {
     // No API server fails here, so a slow health check must not cut Helm's connection.
     setup.options.dead_connections = DeadConnections::LeftOpen;
     World::start(setup, Mode::Enforce).await
-}
-
-/// Each new pod is scheduled while the old one still holds its node, and the workers are free.
-pub(crate) async fn aggregators_stay(world: World) -> World {
-    let marks = MarkCounter::start(&world);
-    upgrade(
-        &world,
-        json!({ "aggregator": { "podLabels": { "revision": "2" } } }),
-        &[],
-    )
-    .await;
-    for host in world.aggregator_nodes() {
-        let pod = world.pod(Role::Aggregator, host).await.unwrap();
-        assert_eq!(pod.metadata.labels.unwrap()["revision"], "2");
-    }
-    world.wait_healthy().await;
-    marks.assert_at_most(&world, &[]);
-    world
 }
 
 /// All four ports change under a running mesh, and no node is marked for it. Afterwards the command

@@ -24,12 +24,6 @@ pub(crate) async fn cluster(nodes: usize, cleaner: Mode) -> World {
     start(Setup::new(nodes, 1), cleaner_flags(cleaner)).await
 }
 
-pub(crate) async fn cluster_with_mark_delay() -> World {
-    let mut flags = cleaner_flags(Mode::Enforce);
-    flags.push("--set=nodeMarkDelay=40s".to_owned());
-    start(Setup::new(4, 1), flags).await
-}
-
 /// A kube-proxy may watch the dead API server until its own connection times out.
 pub(crate) async fn cluster_with_three_api_servers() -> World {
     let mut setup = Setup::new(5, 3);

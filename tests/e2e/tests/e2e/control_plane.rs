@@ -10,13 +10,14 @@ use swimlet_e2e::{MarkCounter, Mode, SOON, World};
 use swimlet_rig::{consistently, eventually};
 use tokio::time::{Instant, sleep_until};
 
+use crate::leases_off::setting;
+
 const ROLES: [Leads; 4] = [
     Leads::ControllerManager,
     Leads::Swimlet,
     Leads::Etcd,
     Leads::All,
 ];
-const TRIALS: usize = 12;
 
 /// The limits of one measured time, in seconds.
 struct Bar {
@@ -38,10 +39,6 @@ const WATCH_RECOVERED: Bar = Bar {
     slowest: 25.0,
 };
 const ENDPOINT_AFTER_POD: Duration = Duration::from_millis(1_500);
-
-pub(crate) async fn with_short_pings() -> World {
-    World::start(three_servers(Pings::Short), Mode::Enforce).await
-}
 
 pub(crate) async fn with_cleaner() -> World {
     let world = World::without_swimlet(three_servers(Pings::Short)).await;
@@ -74,17 +71,11 @@ pub(crate) async fn one_loss(world: World) -> World {
     series.world
 }
 
-pub(crate) async fn requests_recover(world: World) -> World {
-    let mut series = Series::new(world).await;
-    let losses = run(&mut series, TRIALS, async |_| ()).await;
-    check_marks(&losses);
-    LAST_FAILED_REQUEST.check(&losses, |loss| loss.last_failure);
-    series.world
-}
-
+/// The victim has each role once, unless `SWIMLET_E2E_TRIALS` sets another number of trials.
 pub(crate) async fn watches_recover(world: World) -> World {
     let mut series = Series::new(world).await.with_controllers().await;
-    let losses = run(&mut series, TRIALS, wait_for_cleaners).await;
+    let trials = setting("SWIMLET_E2E_TRIALS", ROLES.len() as u64);
+    let losses = run(&mut series, trials.try_into().unwrap(), wait_for_cleaners).await;
     let controllers = || losses.iter().flat_map(|loss| &loss.controllers);
     let kept = controllers().filter(|recovery| recovery.kept_lease).count();
     eprintln!(
@@ -92,6 +83,7 @@ pub(crate) async fn watches_recover(world: World) -> World {
         controllers().count()
     );
     check_marks(&losses);
+    LAST_FAILED_REQUEST.check(&losses, |loss| loss.last_failure);
     WATCH_RECOVERED.check(&losses, slowest_watch);
     series.world
 }

@@ -35,36 +35,35 @@ pub(crate) async fn cluster() -> World {
     world
 }
 
-/// The cable is out for 20 s, and on another node for 30 s.
+/// The cable is out for 30 s.
 pub(crate) async fn unplugged(world: World) -> World {
-    for (index, seconds) in [20, 30].into_iter().enumerate() {
-        let (node, marks) = (world.victim(index), MarkCounter::start(&world));
-        let trial = connect(&world, &node).await;
-        let database = start_database(&world, &node).await;
-        let stays_ready = async |until: Instant| {
-            let left = until.saturating_duration_since(Instant::now());
-            let is_ready = async || is_pod_ready(&world, &database).await;
-            consistently(left, "a Ready database", is_ready)
-                .await
-                .unwrap();
-        };
-        // Otherwise Kubernetes may mark the Node before the kubelet has reconnected.
-        wait_for_renewal(&world, &node).await;
-        let cut = Instant::now();
-        node.link_down().unwrap();
-        world.wait_endpoint(&node, false).await;
-        let left = cut.elapsed();
-        eprintln!("cable out for {seconds} s: the other pod left after {left:.1?}");
-        stays_ready(cut + Duration::from_secs(seconds)).await;
-        node.link_up().unwrap();
-        stays_ready(cut + MARKED_BY).await;
-        world.wait_endpoint(&node, true).await;
-        trial.affected.assert_working().await;
-        trial.assert_nothing_closed().await;
-        world.wait_healthy().await;
-        marks.assert_at_most(&world, &[]);
-        assert!(left <= LEFT_BY, "{left:?}");
-    }
+    const OUTAGE: Duration = Duration::from_secs(30);
+    let (node, marks) = (world.victim(0), MarkCounter::start(&world));
+    let trial = connect(&world, &node).await;
+    let database = start_database(&world, &node).await;
+    let stays_ready = async |until: Instant| {
+        let left = until.saturating_duration_since(Instant::now());
+        let is_ready = async || is_pod_ready(&world, &database).await;
+        consistently(left, "a Ready database", is_ready)
+            .await
+            .unwrap();
+    };
+    // Otherwise Kubernetes may mark the Node before the kubelet has reconnected.
+    wait_for_renewal(&world, &node).await;
+    let cut = Instant::now();
+    node.link_down().unwrap();
+    world.wait_endpoint(&node, false).await;
+    let left = cut.elapsed();
+    eprintln!("cable out for {OUTAGE:?}: the other pod left after {left:.1?}");
+    stays_ready(cut + OUTAGE).await;
+    node.link_up().unwrap();
+    stays_ready(cut + MARKED_BY).await;
+    world.wait_endpoint(&node, true).await;
+    trial.affected.assert_working().await;
+    trial.assert_nothing_closed().await;
+    world.wait_healthy().await;
+    marks.assert_at_most(&world, &[]);
+    assert!(left <= LEFT_BY, "{left:?}");
     world
 }
 

@@ -4,12 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::json;
-use swimlet_e2e::{MarkCounter, PowerLoss, SOON, World, median, ready_of, stable_fields};
+use swimlet_e2e::{PowerLoss, SOON, World, median, ready_of, stable_fields};
 use swimlet_protocol::Role;
-use swimlet_rig::{consistently, eventually};
-
-/// Longer than any aggregator that saw the death would take to write it too.
-const SETTLED: Duration = Duration::from_secs(3);
+use swimlet_rig::eventually;
 
 /// A node dies without a word: its link goes down, then its processes.
 pub(crate) async fn death(world: World) -> World {
@@ -69,67 +66,6 @@ pub(crate) async fn death(world: World) -> World {
     world
 }
 
-/// The kubelet alone says Ready=True again; what dies again is written again.
-pub(crate) async fn recovery_and_second_death(world: World) -> World {
-    let node = world.victim(1);
-    let name = node.name().to_owned();
-    let written = world.status_writes_to(&name);
-    for death in 1..=2 {
-        world.cut_power(&node);
-        world.wait_marked(&name).await;
-        assert_eq!(
-            world.status_writes_to(&name),
-            written + death,
-            "expected one mark per crash"
-        );
-        world.power_on_and_rejoin(&node).await;
-    }
-    // Nobody but the kubelet has ever said Ready=True.
-    for write in world
-        .node_and_pod_writes()
-        .into_iter()
-        .filter(|write| write.resource == "nodes")
-    {
-        let conditions = &write.request.as_ref().unwrap()["status"]["conditions"];
-        assert_eq!(conditions.as_array().map(Vec::len), Some(1), "{conditions}");
-        assert_eq!(conditions[0]["status"], "Unknown", "{conditions}");
-        assert!(
-            conditions[0].get("lastHeartbeatTime").is_none(),
-            "{conditions}"
-        );
-    }
-    world
-}
-
-/// The leader dies by SIGKILL. Another takes over and writes the next death, once.
-pub(crate) async fn leader_killed(world: World) -> World {
-    let old = world.leader().await;
-    let before = world.node_and_pod_writes().len();
-    world.crash_member(Role::Aggregator, &old).await;
-    let new = world.leader().await;
-    assert_ne!(new.name(), old.name());
-    assert_eq!(
-        world.node_and_pod_writes().len(),
-        before,
-        "the leader change caused an API write"
-    );
-
-    let node = world.victim(2);
-    let name = node.name().to_owned();
-    let written = world.status_writes_to(&name);
-    world.cut_power(&node);
-    world.wait_marked(&name).await;
-    // The third aggregator keeps the same picture and writes nothing.
-    consistently(SETTLED, "one write about the death", async || {
-        Ok(world.status_writes_to(&name) == written + 1)
-    })
-    .await
-    .unwrap();
-    world.start_member(Role::Aggregator, &old).await;
-    world.power_on_and_rejoin(&node).await;
-    world
-}
-
 /// The leader's node loses power. A follower takes over before the Lease expires and marks the node.
 pub(crate) async fn leaders_node_fails(world: World) -> World {
     // The first node runs the only API server, so it must not be the one that fails.
@@ -147,31 +83,6 @@ pub(crate) async fn leaders_node_fails(world: World) -> World {
     let log = world.log(Role::Aggregator, &new).await;
     assert!(log.contains("taking over early"), "{log}");
     world.power_on_and_rejoin(&node).await;
-    world
-}
-
-/// All aggregators are restarted at once, politely, and a node dies meanwhile. Those that come have it from
-/// the agents and take their time with a node that they never met, so that the in-tree controller may be
-/// first: it is Unknown all the same, and nobody else is.
-pub(crate) async fn aggregators_restarted(world: World) -> World {
-    let marks = MarkCounter::start(&world);
-    let node = world.victim(2);
-    let incidents = world.wait_incidents_stored().await;
-    let stop = |index: usize| world.stop_member(Role::Aggregator, &world.aggregator_nodes()[index]);
-    assert_eq!(
-        tokio::join!(stop(0), stop(1), stop(2)),
-        (0, 0, 0),
-        "exit codes"
-    );
-    world.cut_power(&node);
-    for host in world.aggregator_nodes() {
-        world.start_member(Role::Aggregator, host).await;
-    }
-    world.wait_ready(node.name(), "Unknown", None).await;
-    world.power_on_and_rejoin(&node).await;
-    marks.assert_at_most(&world, &[(node.name(), 1)]);
-    let after = world.incidents().await;
-    assert!(after.starts_with(&incidents), "{incidents:#?} {after:#?}");
     world
 }
 

@@ -17,18 +17,11 @@ const WORKERS: [&str; 2] = ["node-4", "node-5"];
 const FENCERS: &str = "app.kubernetes.io/component=fencer";
 
 /// A cluster with the fencer, and the StatefulSet `db` on one of two workers.
+///
+/// The grace period is 40 s, as before Kubernetes 1.32. So Kubernetes marks a hung kubelet before swimlet does.
 pub(crate) async fn cluster() -> World {
-    cluster_with(Setup::new(5, 1)).await
-}
-
-/// The same with another grace period, which decides whether swimlet or Kubernetes marks a frozen
-/// node first.
-pub(crate) async fn cluster_with_grace_period(seconds: u64) -> World {
-    let [lease, grace_period] = [40, seconds].map(Duration::from_secs);
-    cluster_with(Setup::new(5, 1).leases(lease, grace_period)).await
-}
-
-async fn cluster_with(setup: Setup) -> World {
+    let mut setup = Setup::new(5, 1);
+    setup.options.node_monitor_grace_period = Duration::from_secs(40);
     let world = World::start(setup, Mode::Enforce).await;
     world.control_plane.install_csi_driver().await.unwrap();
     Workload::create(&world, Kind::StatefulSet, "db", &WORKERS).await;
@@ -294,7 +287,7 @@ pub(crate) async fn agents_from_the_image(world: World) -> World {
 }
 
 /// The kubelet hangs, so the node is Unknown for another reason long before it is unreachable.
-pub(crate) async fn frozen_then_off(world: World, marked_as: &str) -> World {
+pub(crate) async fn frozen_then_off(world: World) -> World {
     let bmcs = world.start_bmcs("bmc-frozen").await;
     bmcs.control_power_during(world.workers(), async {
         let policy = policy(bmcs.redfish_method(0), "Enforce", "Never");
@@ -305,7 +298,7 @@ pub(crate) async fn frozen_then_off(world: World, marked_as: &str) -> World {
             Ok(Some(world.ready_condition(node.name()).await?).filter(|it| it.status == "Unknown"))
         });
         let reason = ready.await.unwrap().reason.unwrap();
-        assert_eq!(reason, marked_as);
+        assert_eq!(reason, "NodeStatusUnknown");
         nothing_is_released(&world, &node, &pod).await;
 
         bmcs.switch(&node, false);

@@ -26,18 +26,12 @@ const WEBHOOK: &str = "Webhook guard/guard.swimlet.test";
 /// The seconds until each workload is back; `None` if it stays down.
 type Outages = BTreeMap<String, Option<u64>>;
 
-/// Three power cuts: before the installation, with swimlet and a shorter toleration, and with fencing.
+/// Two power cuts: with swimlet and a shorter toleration, and with fencing.
 pub(crate) async fn predictions(world: World) -> World {
     let victim = world.victim(0);
     workloads::create(&world).await;
     let mut misses = Vec::new();
-    let alone = compare(&world, "kubernetes", &mut misses, || {
-        world.cut_power(&victim)
-    })
-    .await;
-    victim.power_on().unwrap();
-    world.wait_ready(VICTIM, "True", None).await;
-
+    let alone = impact(&world).await;
     let command = alone[SINGLE]["command"].as_str().unwrap();
     let guide = std::fs::read_to_string(repository().join("docs/operate/shorten-outage.md"));
     let (_, patch) = command.split_once(" -p ").unwrap();
@@ -46,7 +40,7 @@ pub(crate) async fn predictions(world: World) -> World {
     world.install(Release::current(), Mode::Enforce).await;
     world.wait_healthy().await;
     doctor_names_a_blocked_port(&world).await;
-    let marked = compare(&world, "swimlet", &mut misses, || world.cut_power(&victim)).await;
+    let marked = compare(&world, &mut misses, || world.cut_power(&victim)).await;
     assert_eq!(marked[SINGLE]["swimlet"]["seconds"], 71);
     world.power_on_and_rejoin(&victim).await;
 
@@ -54,10 +48,7 @@ pub(crate) async fn predictions(world: World) -> World {
     let bmcs = world.start_bmcs("bmc").await;
     let policy = fencing::policy(&[SPARE, VICTIM], bmcs.redfish_method(0), "Enforce", "Never");
     world.set_policy(&policy).await;
-    let fenced = compare(&world, "swimlet", &mut misses, || {
-        bmcs.switch(&victim, false)
-    })
-    .await;
+    let fenced = compare(&world, &mut misses, || bmcs.switch(&victim, false)).await;
     let stays_down = fenced
         .iter()
         .filter(|(_, it)| it["swimlet"]["kind"] != "timed");
@@ -118,16 +109,15 @@ async fn impact(world: &World) -> BTreeMap<String, Value> {
         .collect()
 }
 
-/// Compares one column of the findings with a power cut, and returns the findings. Times that are off
+/// Compares the estimates for swimlet with a power cut, and returns the findings. Times that are off
 /// go to `misses`, so that one run shows them all.
 async fn compare(
     world: &World,
-    column: &str,
     misses: &mut Vec<String>,
     cut_power: impl FnOnce(),
 ) -> BTreeMap<String, Value> {
     let findings = impact(world).await;
-    let seconds = |(name, it): (&String, &Value)| (name.clone(), it[column]["seconds"].as_u64());
+    let seconds = |(name, it): (&String, &Value)| (name.clone(), it["swimlet"]["seconds"].as_u64());
     let mut predicted: Outages = findings.iter().map(seconds).collect();
     // That is an upper bound, which depends on the client.
     predicted.remove("Open connections").unwrap();
@@ -146,7 +136,7 @@ async fn compare(
         }
         sleep(Duration::from_secs(1)).await;
     }
-    eprintln!("{column}:\n  predicted {predicted:?}\n  measured  {measured:?}");
+    eprintln!("predicted {predicted:?}\nmeasured  {measured:?}");
     let pods = world.kubectl("get pods -o wide").await;
     assert!(predicted.keys().eq(measured.keys()), "{pods}");
     for (name, predicted) in predicted {

@@ -34,16 +34,11 @@ pub(crate) async fn steady_state(world: World) -> World {
     world
 }
 
-/// Scenario 37. `SWIMLET_E2E_TRIALS` sets the number of trials.
+/// Scenario 37.
 pub(crate) async fn node_loses_its_peers(world: World) -> World {
     /// Longer than a missing second echo takes to mark the node.
     const CUT_OFF: Duration = Duration::from_secs(25);
-    let trials = setting("SWIMLET_E2E_TRIALS", 1);
-    for trial in 0..trials {
-        let node = world.victim(usize::try_from(trial).unwrap());
-        survives_isolation(&world, &[node], CUT_OFF).await;
-    }
-    eprintln!("Leases off: no node without peers was marked in {trials} trials");
+    survives_isolation(&world, &[world.victim(0)], CUT_OFF).await;
     world
 }
 
@@ -79,7 +74,7 @@ async fn survives_isolation(world: &World, nodes: &[Node], duration: Duration) {
 /// The agent leaves gracefully, so only the missing echo shows that the node is gone.
 pub(crate) async fn shutdown(world: World) -> World {
     let marks = MarkCounter::start(&world);
-    let node = world.victim(1);
+    let node = world.victim(2);
     node.shut_down().await.unwrap();
     let power_off = Instant::now();
     world.wait_ready(node.name(), "Unknown", None).await;

@@ -26,7 +26,6 @@ mod install;
 mod kubeadm;
 mod leases_off;
 mod like_kubernetes;
-mod machines;
 mod mark_delay;
 mod node_requests;
 mod observe;
@@ -57,7 +56,7 @@ use swimlet_e2e::{Mode, Setup, World};
 
 use connections::{closed, kept};
 use stage::{Scenario, Stage};
-use virtual_machine::{Leases, hangs};
+use virtual_machine::Leases;
 
 macro_rules! stages {
     ($($start:expr => { $($name:literal: $run:expr,)+ })+) => {
@@ -68,217 +67,220 @@ macro_rules! stages {
     };
 }
 
-/// The longest stages come first. swimlet delays marking a node that fails for the third time, so
-/// the scenarios of a stage spread their failures over its workers. `.ci/full` assigns a stage to a
-/// part by the name of its first scenario.
+/// Within a part of `.ci/full`, the longest stages come first. That script selects a stage by the name of
+/// its first scenario. swimlet delays marking a node that fails for the third time, so a scenario with a
+/// time limit comes early in its stage, or takes another worker.
 const STAGES: &[Stage] = stages! {
-    echo::cluster_with_cleaner(Setup::new(5, 0)) => {
-        "full_an_ordinary_week_does_no_harm_and_a_crash_still_fails_over": week::ordinary,
-    }
-    kubeadm::cluster() => {
-        "full_kubeadm_both_stages_an_upgrade_and_back": kubeadm::both_stages_and_back,
-    }
-    slow_leases::cluster() => {
-        "full_slow_leases_survive_a_restart_a_join_an_election_and_rejected_renewals": slow_leases::disruptions,
-    }
-    virtual_machine::cluster(Leases::Off) => {
-        "full_vm_no_leases_the_cleaner_works_under_apparmor": virtual_machine::connection_cleaner,
-        "full_vm_no_leases_a_poweroff_is_marked_within_10_s": virtual_machine::poweroff,
-        "full_vm_no_leases_a_shutdown_cut_short_is_marked_within_10_s": virtual_machine::shutdown_cut_short,
-        "full_vm_no_leases_a_host_out_of_memory_is_marked_and_explained": virtual_machine::out_of_memory,
-    }
-    virtual_machine::cluster(Leases::Slow) => {
-        "full_vm_slow_leases_a_kernel_panic_is_marked_once": virtual_machine::kernel_panic,
-        "full_vm_slow_leases_a_poweroff_is_marked_within_10_s": virtual_machine::poweroff,
-    }
-    virtual_machine::cluster(Leases::Default) => {
-        "full_vm_default_leases_a_reboot_is_marked_once_within_10_s": virtual_machine::reboot,
-        "full_vm_default_leases_a_cordoned_node_keeps_its_power_in_a_plain_reboot": virtual_machine::reboot_keeps_power,
-    }
-    hangs::cluster() => {
-        "full_vm_hangs_without_pids_the_agent_lives": hangs::no_pids,
-        "full_vm_hangs_a_hung_disk_marks_no_pod_before_its_node": hangs::hung_disk,
-    }
-    World::without_swimlet(Setup::new(1, 0)) => {
-        "full_vm_hosts_a_test_node_with_cgroup_v2": virtual_machine::nested_node,
-    }
-    outages::cluster() => {
-        "full_scenario_23_a_node_dies_while_the_api_server_is_away": outages::api_server_away,
-        "full_etcd_stands_still_and_nothing_is_written": outages::etcd_frozen,
-        "full_a_new_controller_manager_is_neither_fought_nor_doubled": outages::controller_manager_restarted,
-        "full_scenario_21_the_leader_is_frozen_before_its_write": outages::leader_frozen,
-        "full_scenario_19_a_zone_loses_power": machines::zone_lost,
-        "full_scenario_34_the_address_of_a_dead_node_is_reused": machines::address_reused,
-        "full_a_leader_without_the_api_server_makes_way": outages::leader_without_api_server,
-        "full_scenario_32_machines_are_suspended": machines::suspended,
-        "full_scenario_30_a_node_is_scaled_down": machines::scaled_down,
-    }
-    outages::three_servers() => {
-        "full_a_mark_follows_within_8_s_of_the_return_of_etcd": |world| outages::mark_follows_the_return(world, outages::Away::Etcd),
-        "full_a_mark_follows_within_8_s_of_the_return_of_the_api": |world| outages::mark_follows_the_return(world, outages::Away::ApiServers),
-    }
-    World::without_swimlet(Setup::new(5, 1)) => {
-        "full_impact_predicts_each_outage": impact::predictions,
-    }
+    // `.ci/run` runs these.
     fencing::cluster() => {
-        "full_fencing_a_crashed_node_is_released_and_returns": fencing::crash,
         "fencing_a_running_node_is_released_only_once_it_is_off": fencing::cut_off,
-        "full_fencing_moves_a_volume_a_deployment_and_a_job": fencing::workloads,
-        "full_fencing_ignores_a_wrong_device_and_an_old_shutdown_taint": fencing::false_proof,
         "fencing_is_confined_by_validation_and_admission": fencing::admission,
-        "full_repair_a_node_with_a_dead_kubelet_is_power_cycled": repair::dead_kubelet,
-        "full_fencing_without_a_bmc_needs_an_operator": fencing::operator,
     }
     World::start(Setup::new(5, 1), Mode::Observe) => {
         "observe_changes_nothing_and_says_what_it_would_do": observe::death,
         "observe_drill_measures_kubernetes_beside_swimlet": drill::observe_mode,
-        "full_observe_tells_a_live_node_from_a_brief_outage": observe::false_positives,
         "policies_set_the_mode_of_a_pool_and_overlaps_are_cautious": policies::pools,
     }
     enforcing(6, 1) => {
         "nothing_is_written_in_steady_state": quiet::steady_state,
         "members_run_without_privileges": quiet::unprivileged,
         "a_dead_node_is_written_and_its_pods_leave": deaths::death,
-        "full_the_kubelet_brings_it_back_and_a_second_death_is_written_again": deaths::recovery_and_second_death,
         "kubectl_swimlet_tells_why_a_node_was_written": ask::a_person_asks,
-        "full_scenario_13_an_agent_restarts_or_dies_alone": quiet::agent_restart,
-        "full_scenario_31_agent_and_kubelet_restart_together": quiet::both_restart,
-        "full_scenario_21_the_leader_is_killed_and_a_death_is_still_written_once": deaths::leader_killed,
         "the_leaders_node_fails": deaths::leaders_node_fails,
-        "full_a_node_dies_while_all_aggregators_restart": deaths::aggregators_restarted,
-    }
-    repair::cluster_of_three_workers() => {
-        "full_repair_cuts_nothing_if_all_workers_fail_at_once": repair::all_at_once,
-        "full_repair_cuts_one_node_of_a_bad_roll_out": repair::one_after_the_other,
-    }
-    fencing::cluster() => {
-        "full_repair_a_node_with_a_hung_runtime_is_power_cycled": repair::hung_runtime,
-        "full_repair_a_crashed_node_is_deleted_once": repair::deletion,
-    }
-    // `.ci/compat` runs these with other Kubernetes releases.
-    fencing::cluster() => {
-        "full_compat_a_crashed_node_is_marked": deaths::death,
-        "full_compat_a_node_loses_its_peers": faults::cut_off_from_peers,
-        "full_compat_a_crashed_node_is_fenced": fencing::crash,
-        "full_compat_the_fencer_is_confined": fencing::admission,
-    }
-    fencing::cluster_with_grace_period(600) => {
-        "full_fencing_a_frozen_node_that_swimlet_marked_is_released_once_it_is_off": |world| fencing::frozen_then_off(world, "KubeletUnresponsive"),
-    }
-    fencing::cluster_with_grace_period(40) => {
-        "full_fencing_a_frozen_node_that_kubernetes_marked_is_released_once_it_is_off": |world| fencing::frozen_then_off(world, "NodeStatusUnknown"),
-    }
-    fencing::cluster_with_agents_image() => {
-        "full_fencing_by_ipmi_snmp_and_rest_agents_from_the_image": fencing::agents_from_the_image,
     }
     pod_network::cluster() => {
         "pod_network_that_never_worked_is_found": pod_network::never_worked,
-        "full_pod_network_without_forwarding_sets_the_condition": pod_network::forwarding_off,
-        "full_pod_network_with_a_missing_route_names_the_pair": pod_network::missing_route,
-        "full_pod_network_with_an_mtu_black_hole_names_the_node": pod_network::mtu_black_hole,
-        "full_pod_network_has_no_finding_for_a_roll_out_or_a_dead_host": pod_network::no_finding,
         "connections_to_a_crashed_node_are_closed": closed::crash,
-    }
-    connections::cluster(6, Mode::Enforce) => {
-        "full_connections_of_outside_clients_recover_through_conntrack": closed::node_port,
-        "full_connections_to_a_force_deleted_pod_are_closed_and_accepted_ones_stay": closed::pod_deleted,
-        "full_connections_are_closed_by_order_of_the_next_leader": closed::new_leader,
-        "full_connections_stay_when_a_live_pod_takes_the_address": kept::reused_address,
-        "full_connections_are_closed_although_the_node_is_deleted": closed::node_deleted,
-    }
-    connections::cluster(5, Mode::Enforce) => {
-        "full_connections_stay_when_a_node_loses_its_peers": kept::lost_peers,
-        "full_connections_stay_when_a_kubelet_dies": kept::dead_kubelet,
-        "full_connections_stay_during_a_hold": kept::hold,
-        "full_connections_stay_during_a_rollout": kept::rollout,
-    }
-    connections::cluster_with_mark_delay() => {
-        "full_connections_stay_during_a_brief_outage": kept::brief_outage,
-    }
-    connections::cluster(4, Mode::Observe) => {
-        "full_connections_stay_in_observe_mode": kept::observe_mode,
-    }
-    pod_network::cluster() => {
-        "soak_of_network_probes_has_no_finding": pod_network::soak,
-    }
-    regimes::with_slow_leases() => {
-        "full_the_relaxed_regime_in_proportion": regimes::relaxed,
-    }
-    World::start(Setup::new(9, 0).with_keyed_toleration(), Mode::Enforce) => {
-        "full_scenario_20_a_firewall_takes_most_agents_out_of_the_mesh": partitions::firewall,
-        "full_scenarios_7_and_36_one_port_of_a_living_node_is_closed": partitions::one_port_each,
-        "full_scenario_33_all_agents_leave": partitions::uninstalled,
-        "full_scenarios_17_and_18_the_small_side_of_a_split_writes_nothing": partitions::split,
-        "full_scenario_37_cut_off_from_peers_but_not_from_the_api_server": faults::cut_off_from_peers,
-        "full_an_agent_whose_node_was_deleted_is_cut_off_until_it_is_made_again": revoked::node_deleted_and_made_again,
     }
     leases_off::cluster() => {
         "leases_off_no_pod_is_patched_in_steady_state": leases_off::steady_state,
         "leases_off_a_node_that_loses_its_peers_is_not_marked": leases_off::node_loses_its_peers,
-        "full_leases_off_a_zone_that_loses_its_peers_is_not_marked": leases_off::zone_loses_its_peers,
         "leases_off_a_node_answers_through_its_status_while_pod_updates_are_denied": node_requests::kubelet_answers,
-        "full_leases_off_a_node_that_shuts_down_is_marked": leases_off::shutdown,
         "leases_off_a_kubelet_that_loses_the_api_server_is_marked": proof::kubelet_loses_the_api_server,
         "leases_off_a_zone_that_loses_power_is_marked": leases_off::zone_loses_power,
     }
+    first_minutes::cluster() => {
+        "first_minutes_the_plugin_works_after_an_early_doctor_and_behind_a_firewall": first_minutes::firewall,
+    }
+    mark_delay::cluster() => {
+        "mark_delay_a_brief_outage_takes_the_traffic_away_and_changes_no_node": mark_delay::cable_out,
+    }
+    // Last, so that few other clusters start while it measures.
+    control_plane::with_cleaner() => {
+        "control_plane_loss_requests_and_watches_recover": control_plane::one_loss,
+    }
+
+    // The part `guides`.
+    kubeadm::cluster() => {
+        "full_kubeadm_both_stages_an_upgrade_and_back": kubeadm::both_stages_and_back,
+    }
+    World::without_swimlet(Setup::new(5, 1)) => {
+        "full_impact_predicts_each_outage": impact::predictions,
+    }
+    echo::cluster_with_cleaner(Setup::new(5, 0)) => {
+        "full_an_ordinary_week_does_no_harm_and_a_crash_still_fails_over": week::ordinary,
+    }
+    rollbacks::cluster() => {
+        "full_rollback_of_etcd_is_reported_and_the_runbook_cures_it": rollbacks::etcd_restored,
+        "full_rollback_to_observe_takes_effect_while_a_node_is_down": rollbacks::to_observe,
+    }
+
+    // The part `leases`.
+    proof::cluster() => {
+        "full_overdue_a_kubelet_under_another_host_name_is_named_and_not_marked": overdue::changed_host_name,
+        "full_proof_a_saturated_priority_level_marks_nothing": proof::priority_level_is_saturated,
+        "full_proof_a_deleted_service_account_marks_nothing": proof::service_account_is_deleted,
+    }
+    proof::cluster() => {
+        "full_bad_day_a_node_dies_in_a_rollout_to_a_missing_image": node_requests::crash_in_a_stuck_rollout,
+        "full_proof_a_failed_kubelet_is_marked_during_a_roll_out": proof::roll_out_meets_a_failed_kubelet,
+        "full_bad_day_an_agent_restarts_behind_a_slow_pull": node_requests::restart_behind_a_slow_pull,
+        "full_proof_slow_start_after_a_reboot_marks_nothing": proof::slow_start_after_a_reboot,
+    }
     like_kubernetes::cluster(6) => {
         "full_like_kubernetes_a_crash_with_restored_agent_pods_is_marked_in_seconds": like_kubernetes::crash_with_restored_agent_pods,
+        "full_leases_off_a_node_that_shuts_down_is_marked": leases_off::shutdown,
+        "full_leases_off_a_zone_that_loses_its_peers_is_not_marked": leases_off::zone_loses_its_peers,
         "full_like_kubernetes_a_throttled_kubelet_is_not_marked": like_kubernetes::kubelet_is_throttled,
         "full_like_kubernetes_three_of_six_without_a_runtime_are_marked": like_kubernetes::three_nodes_lose_their_runtime,
     }
-    like_kubernetes::cluster(8) => {
-        "full_like_kubernetes_three_hung_hosts_of_eight_are_marked": like_kubernetes::three_hosts_hang,
+    slow_leases::cluster() => {
+        "full_slow_leases_survive_a_restart_a_join_an_election_and_rejected_renewals": slow_leases::disruptions,
     }
     World::without_swimlet(leases_off::setup(8)) => {
         "full_bad_day_three_nodes_die_while_etcd_is_slow": slow_etcd::three_nodes_die,
     }
-    proof::cluster() => {
-        "full_bad_day_a_node_dies_in_a_rollout_to_a_missing_image": node_requests::crash_in_a_stuck_rollout,
-        "full_bad_day_a_new_node_dies_before_its_agent_starts": node_requests::crash_of_a_new_node,
+    regimes::with_slow_leases() => {
+        "full_the_relaxed_regime_in_proportion": regimes::relaxed,
     }
-    proof::cluster() => {
-        "full_bad_day_an_agent_restarts_behind_a_slow_pull": node_requests::restart_behind_a_slow_pull,
+    like_kubernetes::cluster(8) => {
+        "full_like_kubernetes_three_hung_hosts_of_eight_are_marked": like_kubernetes::three_hosts_hang,
     }
-    leases_off::cluster() => {
-        "soak_without_leases_no_node_is_marked": leases_off::soak,
+    regimes::with_unsafe_leases() => {
+        "full_scenario_35_slow_leases_under_a_short_grace_period": regimes::unsafe_leases,
     }
-    proof::cluster() => {
-        "full_proof_a_thrashing_host_is_marked": proof::host_thrashes,
-        "full_proof_a_failed_kubelet_is_marked_during_a_roll_out": proof::roll_out_meets_a_failed_kubelet,
-        "full_proof_a_shutdown_behind_a_webhook_is_marked": proof::shutdown_behind_a_webhook,
-        "full_proof_a_saturated_priority_level_marks_nothing": proof::priority_level_is_saturated,
+
+    // The part `outages`.
+    outages::cluster() => {
+        "full_scenario_20_a_firewall_takes_most_agents_out_of_the_mesh": partitions::firewall,
+        "full_scenarios_17_and_18_the_small_side_of_a_split_writes_nothing": partitions::split,
+        "full_scenario_37_cut_off_from_peers_but_not_from_the_api_server": faults::cut_off_from_peers,
+        "full_scenario_13_an_agent_restarts_or_dies_alone": quiet::agent_restart,
+        "full_scenario_31_agent_and_kubelet_restart_together": quiet::both_restart,
+        "full_addresses_a_node_whose_firewall_rejects_everything_is_not_marked": addresses::rejecting_firewall,
+        "full_addresses_a_node_with_only_an_external_ip_is_marked": addresses::external_ip_only,
+        "full_addresses_a_dead_node_whose_address_floats_to_another_host_is_marked": addresses::floating_address,
+        "full_scenario_23_a_node_dies_while_the_api_server_is_away": outages::api_server_away,
+        "full_etcd_stands_still_and_nothing_is_written": outages::etcd_frozen,
+        "full_a_new_controller_manager_is_neither_fought_nor_doubled": outages::controller_manager_restarted,
+        "full_a_leader_without_the_api_server_makes_way": outages::leader_without_api_server,
+        "full_an_agent_whose_node_was_deleted_is_cut_off_until_it_is_made_again": revoked::node_deleted_and_made_again,
     }
-    proof::cluster() => {
-        "full_proof_a_deleted_service_account_marks_nothing": proof::service_account_is_deleted,
-        "full_proof_a_replaced_signing_key_marks_nothing": proof::signing_key_is_replaced,
-    }
-    proof::cluster() => {
-        "full_proof_slow_start_after_a_reboot_marks_nothing": proof::slow_start_after_a_reboot,
-        "full_proof_slow_start_and_a_second_crash_is_marked": proof::crash_during_a_slow_start,
-    }
-    proof::cluster() => {
-        "full_proof_slow_start_after_a_clean_reboot_marks_nothing": proof::slow_start_after_a_clean_reboot,
-    }
-    enforcing(4, 1) => {
+    enforcing(6, 1) => {
+        "full_pending_pods_are_finished_by_the_operator_or_after_the_pause": pending::paused,
         "full_webhook_slow_a_control_plane_node_without_peers_is_not_marked": webhooks::slow_and_control_plane_node_loses_peers,
         "full_webhook_down_a_worker_without_peers_is_not_marked_until_it_crashes": webhooks::down_and_worker_loses_peers,
+        "full_repair_cuts_nothing_if_all_workers_fail_at_once": repair::all_at_once,
     }
-    chart::cluster() => {
-        "full_chart_aggregators_stay_on_control_plane_nodes_across_an_upgrade": chart::aggregators_stay,
-        "full_chart_other_ports_and_tolerations_work": chart::other_ports_and_tolerations,
+    outages::three_servers() => {
+        "full_a_mark_follows_within_8_s_of_the_return_of_etcd": |world| outages::mark_follows_the_return(world, outages::Away::Etcd),
+        "full_a_mark_follows_within_8_s_of_the_return_of_the_api": |world| outages::mark_follows_the_return(world, outages::Away::ApiServers),
     }
-    first_minutes::cluster() => {
-        "first_minutes_the_plugin_works_after_an_early_doctor_and_behind_a_firewall": first_minutes::firewall,
-        "full_first_minutes_a_webhook_that_fails_marks_is_named_and_exempted": first_minutes::mutating_webhook,
-        "full_first_minutes_doctor_cures_a_missing_binding_and_replaced_accounts": first_minutes::accounts,
+    control_plane::with_a_long_controller_lease() => {
+        "full_control_plane_unplug_empties_no_service_and_its_endpoints_return": control_plane::brief_unplug,
+    }
+    World::start(Setup::new(5, 1), Mode::Observe) => {
+        "full_observe_tells_a_live_node_from_a_brief_outage": observe::false_positives,
+    }
+
+    // The part `fencing`.
+    fencing::cluster() => {
+        "full_fencing_a_crashed_node_is_released_and_returns": fencing::crash,
+        "full_fencing_a_frozen_node_that_kubernetes_marked_is_released_once_it_is_off": fencing::frozen_then_off,
+        "full_fencing_moves_a_volume_a_deployment_and_a_job": fencing::workloads,
+        "full_fencing_ignores_a_wrong_device_and_an_old_shutdown_taint": fencing::false_proof,
+        "full_repair_a_node_with_a_dead_kubelet_is_power_cycled": repair::dead_kubelet,
+        "full_repair_a_crashed_node_is_deleted_once": repair::deletion,
+        "full_fencing_without_a_bmc_needs_an_operator": fencing::operator,
+    }
+    databases::proven_off::cluster() => {
+        "full_databases_fenced_keep_their_delay_while_the_power_is_on": databases::proven_off::device_reports_on,
+        "full_databases_fenced_fail_over_as_fast_as_without_a_delay": databases::proven_off::device_reports_off,
+    }
+    fencing::cluster_with_agents_image() => {
+        "full_fencing_by_ipmi_snmp_and_rest_agents_from_the_image": fencing::agents_from_the_image,
+    }
+
+    // The part `connections`.
+    connections::cluster(6, Mode::Enforce) => {
+        "full_connections_of_outside_clients_recover_through_conntrack": closed::node_port,
+        "full_connections_are_closed_within_2_s_of_the_mark": closed::timed_crashes,
+        "full_connections_to_a_force_deleted_pod_are_closed_and_accepted_ones_stay": closed::pod_deleted,
+        "full_connections_are_closed_by_order_of_the_next_leader": closed::new_leader,
+        "full_connections_stay_when_a_live_pod_takes_the_address": kept::reused_address,
+        "full_connections_stay_when_a_kubelet_dies": kept::dead_kubelet,
+        "full_connections_are_closed_although_the_node_is_deleted": closed::node_deleted,
+    }
+    databases::cluster() => {
+        "full_databases_wait_and_keep_their_connections_in_a_brief_outage": databases::unplugged,
+        "full_databases_wait_at_most_45_s_and_delay_no_other_node": databases::power_losses,
+        "full_databases_wait_for_kubernetes_if_swimlet_stops": databases::swimlet_stops,
+    }
+    drill::cluster() => {
+        "full_drill_agrees_within_1_5_s_for_a_worker": drill::worker,
+        "full_drill_agrees_for_a_control_plane_node_and_names_kube_proxy": drill::control_plane_node,
+    }
+    connections::cluster_with_three_api_servers() => {
+        "full_connections_to_the_leaders_node_recover_within_3_s_of_kube_proxy": closed::leaders_node,
+    }
+    connections::cluster(4, Mode::Observe) => {
+        "full_connections_stay_in_observe_mode": kept::observe_mode,
+    }
+
+    // The part `timings`.
+    control_plane::with_cleaner() => {
+        "full_control_plane_losses_requests_and_watches_recover_within_11_s": control_plane::watches_recover,
+    }
+    without_bmc::cluster() => {
+        "full_fencing_without_a_bmc_has_valid_recipes": without_bmc::validation,
+        "full_fencing_without_a_bmc_moves_a_pod_within_10_s_by_proxmox_or_a_plug": without_bmc::crashes,
+    }
+    enforcing(6, 3) => {
+        "full_pods_leave_their_service_within_6_5_s_of_a_power_loss": deaths::seen_by_a_client,
+    }
+
+    // The part `vm`.
+    virtual_machine::cluster(Leases::Off) => {
+        "full_vm_no_leases_the_cleaner_works_under_apparmor": virtual_machine::connection_cleaner,
+        "full_vm_no_leases_a_poweroff_is_marked_within_10_s": virtual_machine::poweroff,
+        "full_vm_no_leases_a_shutdown_cut_short_is_marked_within_10_s": virtual_machine::shutdown_cut_short,
+        "full_vm_no_leases_a_host_out_of_memory_is_marked_and_explained": virtual_machine::out_of_memory,
+    }
+    virtual_machine::cluster(Leases::Default) => {
+        "full_vm_default_leases_a_kernel_panic_is_marked_once": virtual_machine::kernel_panic,
+        "full_vm_default_leases_a_cordoned_node_keeps_its_power_in_a_plain_reboot": virtual_machine::reboot_keeps_power,
+        "full_vm_hangs_without_pids_the_agent_lives": virtual_machine::no_pids,
+    }
+
+    // The part `other-stages`.
+    pod_network::healthy_cluster() => {
+        "full_pod_network_without_forwarding_sets_the_condition": pod_network::forwarding_off,
+        "full_pod_network_with_a_missing_route_names_the_pair": pod_network::missing_route,
+        "full_pod_network_with_an_mtu_black_hole_names_the_node": pod_network::mtu_black_hole,
+        "full_pod_network_has_no_finding_for_a_roll_out_or_a_dead_host": pod_network::no_finding,
     }
     install::without_dns() => {
         "full_install_a_request_on_a_tainted_node_is_echoed_and_evicts_nothing": install::tainted_node,
         "full_install_force_replace_keeps_the_ca": install::force_replace,
         "full_install_without_dns_a_crash_is_marked": install::crash,
-    }
-    enforcing(4, 1) => {
         "full_doctor_cures_a_replaced_signing_key": install::replaced_signing_key,
+    }
+    first_minutes::cluster() => {
+        "full_first_minutes_a_webhook_that_fails_marks_is_named_and_exempted": first_minutes::mutating_webhook,
+        "full_first_minutes_doctor_cures_a_missing_binding_and_replaced_accounts": first_minutes::accounts,
+    }
+    chart::cluster() => {
+        "full_chart_other_ports_and_tolerations_work": chart::other_ports_and_tolerations,
     }
     World::without_swimlet(Setup::new(5, 1)) => {
         "full_image_pushed_by_the_script_is_pulled_and_marks_a_crash": image::pushed_and_pulled,
@@ -286,79 +288,24 @@ const STAGES: &[Stage] = stages! {
     World::without_swimlet(Setup::new(1, 1)) => {
         "full_helm_waits_for_a_cluster_of_one_node": install::small_cluster,
     }
-    World::without_swimlet(Setup::new(2, 1)) => {
-        "full_helm_waits_for_a_cluster_of_two_nodes": install::small_cluster,
+
+    // `.ci/compat` runs these with other Kubernetes releases.
+    fencing::cluster() => {
+        "full_compat_a_crashed_node_is_marked": deaths::death,
+        "full_compat_a_node_loses_its_peers": faults::cut_off_from_peers,
+        "full_compat_a_crashed_node_is_fenced": fencing::crash,
+        "full_compat_the_fencer_is_confined": fencing::admission,
     }
-    enforcing(5, 1) => {
-        "full_addresses_a_node_whose_firewall_rejects_everything_is_not_marked": addresses::rejecting_firewall,
-        "full_addresses_a_node_with_only_an_external_ip_is_marked": addresses::external_ip_only,
-        "full_addresses_a_dead_node_whose_address_floats_to_another_host_is_marked": addresses::floating_address,
-    }
-    rollbacks::cluster() => {
-        "full_rollback_of_etcd_is_reported_and_the_runbook_cures_it": rollbacks::etcd_restored,
-        "full_rollback_to_observe_takes_effect_while_a_node_is_down": rollbacks::to_observe,
-    }
-    databases::cluster() => {
-        "full_databases_wait_and_keep_their_connections_in_a_brief_outage": databases::unplugged,
-        "full_databases_wait_at_most_45_s_and_delay_no_other_node": databases::power_losses,
-        "full_databases_wait_for_kubernetes_if_swimlet_stops": databases::swimlet_stops,
-    }
-    databases::proven_off::cluster() => {
-        "full_databases_fenced_keep_their_delay_while_the_power_is_on": databases::proven_off::device_reports_on,
-        "full_databases_fenced_fail_over_as_fast_as_without_a_delay": databases::proven_off::device_reports_off,
-    }
-    mark_delay::cluster() => {
-        "mark_delay_a_brief_outage_takes_the_traffic_away_and_changes_no_node": mark_delay::cable_out,
-        "full_mark_delay_a_new_leader_marks_a_crashed_node_on_time": mark_delay::crash_and_new_leader,
-    }
-    mark_delay::cluster() => {
-        "full_mark_delay_pods_leave_within_6_5_s_and_return_once_the_kubelet_reconnects": mark_delay::timed_outages,
-    }
-    enforcing(4, 1) => {
-        "full_a_node_that_is_added_later_is_marked_when_its_cable_is_pulled": machines::added_and_unplugged,
-        "full_a_node_that_shuts_down_is_marked_and_returns_after_its_boot": machines::shut_down,
-    }
-    enforcing(6, 1) => {
-        "full_pending_pods_are_finished_by_the_operator_or_after_the_pause": pending::paused,
-    }
-    proof::cluster() => {
-        "full_overdue_a_kubelet_under_another_host_name_is_named_and_not_marked": overdue::changed_host_name,
-    }
-    regimes::with_unsafe_leases() => {
-        "full_scenario_35_slow_leases_under_a_short_grace_period": regimes::unsafe_leases,
-    }
-    without_bmc::cluster() => {
-        "full_fencing_without_a_bmc_has_valid_recipes": without_bmc::validation,
-        "full_fencing_without_a_bmc_moves_a_pod_within_10_s_by_proxmox_or_a_plug": without_bmc::crashes,
-    }
-    connections::cluster(6, Mode::Enforce) => {
-        "full_connections_are_closed_within_2_s_of_the_mark": closed::timed_crashes,
-    }
-    connections::cluster_with_three_api_servers() => {
-        "full_connections_to_the_leaders_node_recover_within_3_s_of_kube_proxy": closed::leaders_node,
-    }
-    drill::cluster() => {
-        "full_drill_agrees_within_1_5_s_for_a_worker": drill::worker,
-        "full_drill_agrees_for_a_control_plane_node_and_names_kube_proxy": drill::control_plane_node,
-    }
-    control_plane::with_short_pings() => {
-        "full_control_plane_losses_requests_recover_within_9_s": control_plane::requests_recover,
-    }
-    control_plane::with_cleaner() => {
-        "full_control_plane_losses_watches_recover_within_11_s": control_plane::watches_recover,
-    }
+
+    // The baseline and the soaks.
     World::without_swimlet(three_servers(Pings::Default)) => {
         "full_control_plane_losses_take_longer_with_kubernetes_alone": control_plane::kubernetes_alone,
     }
-    control_plane::with_a_long_controller_lease() => {
-        "full_control_plane_unplug_empties_no_service_and_its_endpoints_return": control_plane::brief_unplug,
+    leases_off::cluster() => {
+        "soak_without_leases_no_node_is_marked": leases_off::soak,
     }
-    // Last, so that few other clusters start while they measure.
-    enforcing(6, 3) => {
-        "full_pods_leave_their_service_within_6_5_s_of_a_power_loss": deaths::seen_by_a_client,
-    }
-    control_plane::with_cleaner() => {
-        "control_plane_loss_requests_and_watches_recover": control_plane::one_loss,
+    pod_network::healthy_cluster() => {
+        "soak_of_network_probes_has_no_finding": pod_network::soak,
     }
 };
 

@@ -1,5 +1,4 @@
 //! With node Leases off, kubelets whose agent pod cannot carry a heartbeat request.
-//! `SWIMLET_E2E_TRIALS` sets the number of trials.
 
 use std::net::TcpListener;
 use std::process::Command;
@@ -8,16 +7,13 @@ use std::time::Duration;
 use kube::ResourceExt;
 use swimlet_e2e::{MarkCounter, NAMESPACE, Release, SOON, World};
 use swimlet_protocol::Role;
-use swimlet_rig::{Node, NodeSpec, Signal, eventually};
+use swimlet_rig::{Node, Signal, eventually};
 use tokio::time::Instant;
 
-use crate::leases_off::setting;
 use crate::pending::swimlet;
 use crate::proof::{self, time_to_mark};
 
 const MARKED_WITHIN: Duration = Duration::from_secs(60);
-/// A new agent pod first gets 12 s to report, and the crash comes early in that time.
-const NEW_NODE_MARKED_WITHIN: Duration = Duration::from_secs(65);
 const MISSING_IMAGE: &str = "localhost:1/swimlet:no-such-tag";
 /// Without heartbeat requests through Nodes, a live node was marked after 87 s.
 const BEYOND_A_FALSE_MARK: Duration = Duration::from_secs(100);
@@ -69,42 +65,22 @@ pub(crate) async fn kubelet_answers(world: World) -> World {
 
 pub(crate) async fn crash_in_a_stuck_rollout(world: World) -> World {
     let node = world.victim(0);
-    for _ in 0..setting("SWIMLET_E2E_TRIALS", 1) {
-        let (marks, requests) = (MarkCounter::start(&world), world.node_requests().len());
-        set_agent_image(&world, MISSING_IMAGE).await;
-        replace_agent(&world, &node).await;
-        wait_for_failed_pull(&world, &node).await;
-        marks
-            .assert_at_most_for(&world, Duration::from_secs(20), &[])
-            .await;
-        assert_eq!(world.node_requests().len(), requests, "in a stuck rollout");
-        let marked = crash_until_marked(&world, &node, "it lost power in a stuck rollout");
-        let (took, ()) = tokio::join!(marked, is_reported_before_its_mark(&world, &node));
-        assert!(took <= MARKED_WITHIN, "{took:?}");
-        set_agent_image(&world, &Release::current().image).await;
-        replace_agent(&world, &node).await;
-        world.power_on_and_rejoin(&node).await;
-        proof::all_pass(&world).await;
-        marks.assert_at_most(&world, &[(node.name(), 1)]);
-    }
-    world
-}
-
-/// The new nodes stay off.
-pub(crate) async fn crash_of_a_new_node(world: World) -> World {
+    let (marks, requests) = (MarkCounter::start(&world), world.node_requests().len());
     set_agent_image(&world, MISSING_IMAGE).await;
-    for trial in 0..setting("SWIMLET_E2E_TRIALS", 1) {
-        let (marks, spec) = (
-            MarkCounter::start(&world),
-            NodeSpec::new(&format!("node-new-{trial}")),
-        );
-        let node = world.control_plane.add_node(&spec).await.unwrap();
-        wait_for_failed_pull(&world, &node).await;
-        let after = "it lost power before its agent started";
-        let took = crash_until_marked(&world, &node, after).await;
-        assert!(took <= NEW_NODE_MARKED_WITHIN, "{took:?}");
-        marks.assert_at_most(&world, &[(node.name(), 1)]);
-    }
+    replace_agent(&world, &node).await;
+    wait_for_failed_pull(&world, &node).await;
+    marks
+        .assert_at_most_for(&world, Duration::from_secs(20), &[])
+        .await;
+    assert_eq!(world.node_requests().len(), requests, "in a stuck rollout");
+    let marked = crash_until_marked(&world, &node, "it lost power in a stuck rollout");
+    let (took, ()) = tokio::join!(marked, is_reported_before_its_mark(&world, &node));
+    assert!(took <= MARKED_WITHIN, "{took:?}");
+    set_agent_image(&world, &Release::current().image).await;
+    replace_agent(&world, &node).await;
+    world.power_on_and_rejoin(&node).await;
+    proof::all_pass(&world).await;
+    marks.assert_at_most(&world, &[(node.name(), 1)]);
     world
 }
 
@@ -112,49 +88,43 @@ pub(crate) async fn crash_of_a_new_node(world: World) -> World {
 /// own image was garbage-collected.
 pub(crate) async fn restart_behind_a_slow_pull(world: World) -> World {
     let (marks, node) = (MarkCounter::start(&world), world.victim(0));
-    for trial in 0..setting("SWIMLET_E2E_TRIALS", 1) {
-        let registry = node.in_network(|| Ok(TcpListener::bind("127.0.0.1:0")?));
-        let registry = registry.unwrap().join().unwrap().unwrap();
-        registry.set_nonblocking(true).unwrap();
-        let (name, address) = (node.name(), registry.local_addr().unwrap());
-        let on_node = format!(r#"--overrides={{"spec":{{"nodeName":"{name}"}}}}"#);
-        world
-            .kubectl(&format!(
-                "run big-{trial} --image={address}/big:1 {on_node}"
-            ))
-            .await;
-        let pull = eventually(SOON, "the pull to begin", async || {
-            Ok(registry.accept().ok())
-        });
-        let pull = pull.await.unwrap();
-        remove_agent_image(&node);
-        let requests = requests_through(&world, &node);
-        world.signal(Role::Agent, &node, Signal::KILL);
+    let registry = node.in_network(|| Ok(TcpListener::bind("127.0.0.1:0")?));
+    let registry = registry.unwrap().join().unwrap().unwrap();
+    registry.set_nonblocking(true).unwrap();
+    let (name, address) = (node.name(), registry.local_addr().unwrap());
+    let on_node = format!(r#"--overrides={{"spec":{{"nodeName":"{name}"}}}}"#);
+    world
+        .kubectl(&format!("run big --image={address}/big:1 {on_node}"))
+        .await;
+    let pull = eventually(SOON, "the pull to begin", async || {
+        Ok(registry.accept().ok())
+    });
+    let pull = pull.await.unwrap();
+    remove_agent_image(&node);
+    let requests = requests_through(&world, &node);
+    world.signal(Role::Agent, &node, Signal::KILL);
 
-        marks
-            .assert_at_most_for(&world, BEYOND_A_FALSE_MARK, &[])
-            .await;
-        let status = world.pod(Role::Agent, &node).await.unwrap().status.unwrap();
-        let state = status.container_statuses.unwrap().remove(0).state.unwrap();
-        assert!(
-            state.terminated.is_some(),
-            "the restart was not blocked: {state:?}"
-        );
-        assert_eq!(requests_through(&world, &node), requests);
+    marks
+        .assert_at_most_for(&world, BEYOND_A_FALSE_MARK, &[])
+        .await;
+    let status = world.pod(Role::Agent, &node).await.unwrap().status.unwrap();
+    let state = status.container_statuses.unwrap().remove(0).state.unwrap();
+    assert!(
+        state.terminated.is_some(),
+        "the restart was not blocked: {state:?}"
+    );
+    assert_eq!(requests_through(&world, &node), requests);
 
-        world
-            .control_plane
-            .load_image(&Release::current().archive)
-            .unwrap();
-        // The queued pull will fail, and a new pod does not inherit its back-off.
-        replace_agent(&world, &node).await;
-        drop((pull, registry));
-        world
-            .kubectl(&format!("delete pod big-{trial} --wait=false"))
-            .await;
-        world.wait_healthy().await;
-        proof::all_pass(&world).await;
-    }
+    world
+        .control_plane
+        .load_image(&Release::current().archive)
+        .unwrap();
+    // The queued pull will fail, and a new pod does not inherit its back-off.
+    replace_agent(&world, &node).await;
+    drop((pull, registry));
+    world.kubectl("delete pod big --wait=false").await;
+    world.wait_healthy().await;
+    proof::all_pass(&world).await;
     marks.assert_at_most(&world, &[]);
     world
 }

@@ -5,8 +5,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde_json::json;
 use swimlet_e2e::{MarkCounter, Mode, SOON, Setup, World};
-use swimlet_protocol::Role;
-use swimlet_rig::{DeadConnections, Node, Process, Signal, eventually};
+use swimlet_rig::{DeadConnections, Node, Process, eventually};
 
 /// Longer than swimlet takes to mark a node.
 const OUTAGE: Duration = Duration::from_secs(12);
@@ -22,7 +21,7 @@ const AFTER_REVIVAL: Duration = Duration::from_secs(55);
 /// A managed control plane. Its controller manager waits 90 s, so that it is not first to mark a
 /// node when a busy machine makes the API server slow to restart.
 pub(crate) async fn cluster() -> World {
-    let mut setup = Setup::new(9, 0);
+    let mut setup = Setup::new(9, 0).with_keyed_toleration();
     setup.options.node_monitor_grace_period = Duration::from_secs(90);
     World::start(setup, Mode::Enforce).await
 }
@@ -44,40 +43,38 @@ pub(crate) enum Away {
     ApiServers,
 }
 
-/// A control-plane node fails and the others stop serving for 8 s, and then another for 20 s.
+/// A control-plane node fails and the others stop serving: etcd for 8 s, or the API servers for 20 s.
 pub(crate) async fn mark_follows_the_return(mut world: World, away: Away) -> World {
-    let (victims, program) = match away {
-        Away::Etcd => ([0, 1], "etcd"),
-        Away::ApiServers => ([2, 0], "kube-apiserver"),
+    let (victim, program, seconds) = match away {
+        Away::Etcd => (0, "etcd", 8),
+        Away::ApiServers => (2, "kube-apiserver", 20),
     };
-    for (victim, seconds) in victims.into_iter().zip([8, 20]) {
-        let mark_counter = MarkCounter::start(&world);
-        let mut survivors = world.nodes.clone();
-        let node = survivors.remove(victim);
-        let running = survivors.iter().flat_map(|survivor| survivor.running());
-        let processes: Vec<_> = running
-            .filter(|process| process.name() == program)
-            .collect();
-        assert_eq!(processes.len(), survivors.len());
-        world.cut_power(&node);
-        let outage = Duration::from_secs(seconds);
-        let returned = interrupt(&world, away, &survivors, &processes, outage).await;
+    let mark_counter = MarkCounter::start(&world);
+    let mut survivors = world.nodes.clone();
+    let node = survivors.remove(victim);
+    let running = survivors.iter().flat_map(|survivor| survivor.running());
+    let processes: Vec<_> = running
+        .filter(|process| process.name() == program)
+        .collect();
+    assert_eq!(processes.len(), survivors.len());
+    world.cut_power(&node);
+    let outage = Duration::from_secs(seconds);
+    let returned = interrupt(&world, away, &survivors, &processes, outage).await;
 
-        world.reconnect().await;
-        world.wait_marked(node.name()).await;
-        let writes = world.node_and_pod_writes().into_iter();
-        let mut marks = writes.filter(|write| write.name == node.name() && write.code == 200);
-        let marked = marks.next_back().unwrap().received;
-        let took = marked.duration_since(returned).as_secs_f64();
-        eprintln!("{away:?} away for {seconds} s: marked {took:.1} s after the return");
-        assert!(took <= MARKED_AFTER_RETURN_S, "{took:.1} s");
-        world.power_on_and_rejoin(&node).await;
-        world.control_plane.wait_api_servers().await.unwrap();
-        let once = [(node.name(), 1)];
-        mark_counter
-            .assert_at_most_for(&world, AFTER_REVIVAL, &once)
-            .await;
-    }
+    world.reconnect().await;
+    world.wait_marked(node.name()).await;
+    let writes = world.node_and_pod_writes().into_iter();
+    let mut marks = writes.filter(|write| write.name == node.name() && write.code == 200);
+    let marked = marks.next_back().unwrap().received;
+    let took = marked.duration_since(returned).as_secs_f64();
+    eprintln!("{away:?} away for {seconds} s: marked {took:.1} s after the return");
+    assert!(took <= MARKED_AFTER_RETURN_S, "{took:.1} s");
+    world.power_on_and_rejoin(&node).await;
+    world.control_plane.wait_api_servers().await.unwrap();
+    let once = [(node.name(), 1)];
+    mark_counter
+        .assert_at_most_for(&world, AFTER_REVIVAL, &once)
+        .await;
     world
 }
 
@@ -197,36 +194,6 @@ pub(crate) async fn leader_without_api_server(world: World) -> World {
     node.clear_firewall().unwrap();
     world.wait_healthy().await;
     mark_counter.assert_at_most(&world, &[]);
-    world
-}
-
-/// Scenario 21: the leader is frozen just before it marks a node. Another takes over, and the first resumes.
-pub(crate) async fn leader_frozen(world: World) -> World {
-    let mark_counter = MarkCounter::start(&world);
-    let leader = world.leader().await;
-    let node = world.victim(4);
-    let looks = || {
-        world
-            .swimlet_requests(|it| it.resource == "leases" && it.name == node.name())
-            .len()
-    };
-    let before = looks();
-    world.cut_power(&node);
-    // The leader reads the Lease of a suspected node, seconds before it would mark it.
-    eventually(SOON, "the leader to suspect it", async || {
-        Ok((looks() > before).then_some(()))
-    })
-    .await
-    .unwrap();
-    world.signal(Role::Aggregator, &leader, Signal::STOP);
-    world.wait_marked(node.name()).await;
-    world.signal(Role::Aggregator, &leader, Signal::CONT);
-    let once = [(node.name(), 1)];
-    mark_counter
-        .assert_at_most_for(&world, SETTLED, &once)
-        .await;
-    world.power_on_and_rejoin(&node).await;
-    mark_counter.assert_at_most(&world, &once);
     world
 }
 

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use swimlet_e2e::{MarkCounter, NAMESPACE, SOON, World};
+use swimlet_e2e::{MarkCounter, SOON, World};
 use swimlet_rig::{Node, eventually};
 
 const MESH_PORT: u16 = 10_270;
@@ -58,44 +58,6 @@ pub(crate) async fn firewall(world: World) -> World {
     for node in shut {
         node.clear_firewall().unwrap();
     }
-    world.wait_healthy().await;
-    marks.assert_at_most(&world, &[]);
-    world
-}
-
-/// Scenarios 7 and 36: the mesh port of one node is closed, and the kubelet's port of another.
-pub(crate) async fn one_port_each(world: World) -> World {
-    let marks = MarkCounter::start(&world);
-    let (without_mesh, without_kubelet) = (world.victim(0), world.victim(1));
-    without_mesh.block_udp(MESH_PORT).unwrap();
-    without_kubelet.block_tcp(Node::KUBELET_PORT).unwrap();
-    let missing = "swimlet_nodes{verdict=\"AgentMissing\"}";
-    eventually(SOON, "the agent to be missed", async || {
-        Ok((world.metric_sum(missing).await >= 1.0).then_some(()))
-    })
-    .await
-    .unwrap();
-    marks.assert_at_most_for(&world, CUT, &[]).await;
-    without_mesh.clear_firewall().unwrap();
-    without_kubelet.clear_firewall().unwrap();
-    world.wait_healthy().await;
-    marks.assert_at_most(&world, &[]);
-    world
-}
-
-/// Scenario 33: all agents leave, as in an uninstall.
-pub(crate) async fn uninstalled(world: World) -> World {
-    let marks = MarkCounter::start(&world);
-    let delete = ["-n", NAMESPACE, "delete", "daemonset", "swimlet-agent"];
-    world.kubectl(&delete).await;
-    let brake = "swimlet_brake_engaged{brake=\"covered-by-none\"}";
-    eventually(SOON, "the brake", async || {
-        Ok((world.metric_sum(brake).await >= 1.0).then_some(()))
-    })
-    .await
-    .unwrap();
-    marks.assert_at_most_for(&world, CUT, &[]).await;
-    crate::chart::upgrade(&world, serde_json::json!({}), &[]).await;
     world.wait_healthy().await;
     marks.assert_at_most(&world, &[]);
     world

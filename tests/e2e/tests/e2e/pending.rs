@@ -40,6 +40,10 @@ pub(crate) async fn paused(world: World) -> World {
     world.wait_endpoint(second, false).await;
     wait_pending(&world, 0).await;
     assert_eq!(world.status_writes_to(second.name()), 0);
+    for node in &victims {
+        node.power_on().unwrap();
+    }
+    world.wait_healthy().await;
     world
 }
 

@@ -27,6 +27,11 @@ pub(crate) async fn cluster() -> World {
     world
 }
 
+/// The same, once the last node's pod network works.
+pub(crate) async fn healthy_cluster() -> World {
+    never_worked(cluster().await).await
+}
+
 /// Its probe can enrol and report only through the agent.
 pub(crate) async fn never_worked(world: World) -> World {
     let node = world.victim(0);
@@ -121,7 +126,6 @@ pub(crate) async fn no_finding(world: World) -> World {
 
 /// The same churn for `SWIMLET_SOAK_MINUTES`, 60 by default.
 pub(crate) async fn soak(world: World) -> World {
-    let world = never_worked(world).await;
     let minutes = std::env::var("SWIMLET_SOAK_MINUTES").map_or(60, |it| it.parse().unwrap());
     churn(&world, Duration::from_mins(minutes)).await;
     world

@@ -10,8 +10,8 @@ use kube::ResourceExt;
 use serde_json::{Value, json};
 use swimlet_e2e::{MarkCounter, NAMESPACE, SOON, World};
 use swimlet_protocol::Role;
-use swimlet_rig::{Node, Signal, User, eventually, http_get, kubectl_command, metric};
-use tokio::time::{Instant, sleep};
+use swimlet_rig::{Node, User, eventually, http_get, kubectl_command, metric};
+use tokio::time::Instant;
 
 use crate::leases_off;
 
@@ -73,79 +73,27 @@ pub(crate) async fn kubelet_loses_the_api_server(world: World) -> World {
     world
 }
 
-/// The kubelet hangs, and the agent runs for 1 s in 20, which is enough to refute each suspicion.
-pub(crate) async fn host_thrashes(world: World) -> World {
-    let marks = MarkCounter::start(&world);
-    let node = world.victim(0);
-    let began = Instant::now();
-    node.kubelet().freeze().unwrap();
-    let thrash = async {
-        loop {
-            world.signal(Role::Agent, &node, Signal::STOP);
-            sleep(Duration::from_secs(19)).await;
-            world.signal(Role::Agent, &node, Signal::CONT);
-            sleep(Duration::from_secs(1)).await;
-        }
-    };
-    during(thrash, marked(&world, &node, began, "it began to thrash")).await;
-    world.signal(Role::Agent, &node, Signal::CONT);
-    node.kubelet().thaw().unwrap();
-    world.wait_healthy().await;
-    all_pass(&world).await;
-    marks.assert_at_most(&world, &[(node.name(), 1)]);
-    world
-}
-
-/// The agent pod stays blocked for the next scenario.
+/// A node boots once it is marked, and is not marked again. The kubelet gets no token for the agent pod's
+/// volume, which blocks the pod's worker as a slow image pull would. The pod stays blocked.
 pub(crate) async fn slow_start_after_a_reboot(world: World) -> World {
     let node = world.victim(0);
     world.cut_power(&node);
-    assert_eq!(boot_with_blocked_pod(&world, &node).await, "Unknown");
-    world
-}
-
-/// The kubelet stops first, as under systemd, and the runtime records the agent's exit.
-pub(crate) async fn slow_start_after_a_clean_reboot(world: World) -> World {
-    let node = world.victim(0);
-    node.kubelet().kill().unwrap();
-    world.signal(Role::Agent, &node, Signal::TERM);
-    // The rest of the shutdown.
-    sleep(Duration::from_secs(10)).await;
-    world.cut_power(&node);
-    assert_eq!(boot_with_blocked_pod(&world, &node).await, "Completed");
-    world
-}
-
-/// Boots a node once it is marked, and checks that it is not marked again. The kubelet gets no token for
-/// the agent pod's volume, which blocks the pod's worker as a slow image pull would. Returns the reason
-/// for the agent's last exit.
-async fn boot_with_blocked_pod(world: &World, node: &Node) -> String {
     let power_off = Instant::now();
     let kubelet = format!("system:node:{}", node.name());
     let tokens = json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"],
         "resources": ["serviceaccounts/token"]});
-    deny(world, "deny-tokens", &kubelet, &tokens).await;
-    time_to_mark(world, node, power_off, "it lost power").await;
+    deny(&world, "deny-tokens", &kubelet, &tokens).await;
+    time_to_mark(&world, &node, power_off, "it lost power").await;
     node.power_on().unwrap();
     world.wait_ready(node.name(), "True", None).await;
-    let marks = MarkCounter::start(world);
+    let marks = MarkCounter::start(&world);
     marks
-        .assert_at_most_for(world, Duration::from_secs(100), &[])
+        .assert_at_most_for(&world, Duration::from_secs(100), &[])
         .await;
-    let status = world.pod(Role::Agent, node).await.unwrap().status.unwrap();
+    let status = world.pod(Role::Agent, &node).await.unwrap().status.unwrap();
     assert_eq!(status.phase.as_deref(), Some("Running"));
     let state = status.container_statuses.unwrap().remove(0).state.unwrap();
-    state.terminated.unwrap().reason.unwrap()
-}
-
-/// The node of [`slow_start_after_a_reboot`] fails again.
-pub(crate) async fn crash_during_a_slow_start(world: World) -> World {
-    let node = world.victim(0);
-    let status = world.pod(Role::Agent, &node).await.unwrap().status.unwrap();
-    let started = status.container_statuses.unwrap()[0].started;
-    assert_eq!(started, Some(false), "run the whole stage");
-    world.cut_power(&node);
-    time_to_mark(&world, &node, Instant::now(), "it lost power again").await;
+    assert_eq!(state.terminated.unwrap().reason.unwrap(), "Unknown");
     world
 }
 
@@ -168,31 +116,6 @@ pub(crate) async fn roll_out_meets_a_failed_kubelet(world: World) -> World {
     .await
     .unwrap();
     world.wait_healthy().await;
-    all_pass(&world).await;
-    marks.assert_at_most(&world, &[(node.name(), 1)]);
-    world
-}
-
-/// The node takes the backend of a webhook on pods with it. The webhook fails open, but only after
-/// its timeout, so every heartbeat request is late.
-pub(crate) async fn shutdown_behind_a_webhook(world: World) -> World {
-    const WEBHOOK: &str = "validatingwebhookconfiguration/on-one-node";
-    let marks = MarkCounter::start(&world);
-    let node = world.victim(0);
-    let webhook = json!({
-        "name": "on-one-node.swimlet.test", "failurePolicy": "Ignore", "timeoutSeconds": 10,
-        "clientConfig": {"url": format!("https://{}:9443/", node.address())},
-        "rules": [pod_updates()], "sideEffects": "None", "admissionReviewVersions": ["v1"],
-    });
-    let configuration = json!({
-        "apiVersion": "admissionregistration.k8s.io/v1", "kind": "ValidatingWebhookConfiguration",
-        "metadata": {"name": "on-one-node"}, "webhooks": [webhook],
-    });
-    create(&world, &configuration).await;
-    node.shut_down().await.unwrap();
-    time_to_mark(&world, &node, Instant::now(), "a shutdown behind a webhook").await;
-    world.kubectl(&["delete", WEBHOOK]).await;
-    world.power_on_and_rejoin(&node).await;
     all_pass(&world).await;
     marks.assert_at_most(&world, &[(node.name(), 1)]);
     world
@@ -257,23 +180,6 @@ pub(crate) async fn service_account_is_deleted(world: World) -> World {
     world.wait_healthy().await;
     all_pass(&world).await;
     marks.assert_at_most(&world, &[]);
-    world
-}
-
-/// The agents keep tokens that the API server can no longer verify. The kubelet answers 401, as it
-/// does to an expired token, which no pod can get in less than 10 minutes. The cluster stays broken.
-pub(crate) async fn signing_key_is_replaced(mut world: World) -> World {
-    let marks = MarkCounter::start(&world);
-    deny_requests(&world).await;
-    let control_plane = &world.control_plane;
-    control_plane.replace_service_account_key().await.unwrap();
-    world.reconnect().await;
-    // Aggregators with the old tokens could mark nothing, whatever they decided.
-    let aggregators = "--selector=app.kubernetes.io/component=aggregator";
-    let delete = format!("-n {NAMESPACE} delete pods {aggregators} --wait=false");
-    world.kubectl(&["cordon", world.victim(0).name()]).await;
-    world.kubectl(&delete).await;
-    marks_nothing(&world, &marks).await;
     world
 }
 

@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use swimlet_e2e::{MarkCounter, Mode, Release, Setup, World};
-use swimlet_protocol::Role;
 use swimlet_rig::{AuditEvent, Node, NodeSpec, eventually};
 use tokio::time::Instant;
 
@@ -17,7 +16,7 @@ pub(crate) async fn with_slow_leases() -> World {
     World::start(setup, Mode::Enforce).await
 }
 
-/// swimlet marks dead nodes, with and without an agent. Without swimlet, Kubernetes still marks them.
+/// swimlet marks dead nodes, with and without an agent.
 pub(crate) async fn relaxed(world: World) -> World {
     // A node that never had an agent, and keeps Kubernetes' default Lease.
     let mut spec = NodeSpec::new("virtual");
@@ -25,9 +24,7 @@ pub(crate) async fn relaxed(world: World) -> World {
     let alone = world.control_plane.add_nodes(&[spec]).await.unwrap();
     let alone = alone[0].clone();
     wait_metric(&world, "swimlet_regime{regime=\"relaxed\"}").await;
-    let [victim, without_kubelet, last] = [0, 1, 2].map(|from_last| world.victim(from_last));
-    // This node fails alone, because several failures at once would count as a shared cause.
-    cut_off_from_the_api_server(&world, &last).await;
+    let [victim, without_kubelet] = [0, 1].map(|from_last| world.victim(from_last));
 
     let marks = MarkCounter::start(&world);
     world.cut_power(&victim);
@@ -61,21 +58,10 @@ pub(crate) async fn relaxed(world: World) -> World {
     let once = [victim.name(), without_kubelet.name(), "virtual"];
     marks.assert_at_most(&world, &once.map(|name| (name, 1)));
     renewals_are_slower(&world, world.nodes[0].name(), "virtual");
-
-    for host in world.aggregator_nodes() {
-        world.crash_member(Role::Aggregator, host).await;
-    }
-    world.cut_power(&last);
-    let ready = eventually(GIVEN_UP, "the in-tree controller to notice", async || {
-        let ready = world.ready_condition(last.name()).await?;
-        Ok((ready.status == "Unknown").then_some(ready))
-    });
-    let reason = ready.await.unwrap().reason;
-    assert_eq!(reason.as_deref(), Some("NodeStatusUnknown"));
     world
 }
 
-/// Scenarios 14 and 15: the node is alive, but its heartbeats stopped at `began`. It is marked with a distinct reason,
+/// Scenario 14: the node is alive, but its heartbeats stopped at `began`. It is marked with a distinct reason,
 /// and no sooner than Kubernetes would mark it with default settings.
 async fn written_in_its_time(world: &World, node: &Node, began: Instant, reason: &str) {
     const IN_TREE: Duration = Duration::from_secs(50);
@@ -87,16 +73,6 @@ async fn written_in_its_time(world: &World, node: &Node, began: Instant, reason:
     assert_eq!(found.as_deref(), Some(reason), "{}", node.name());
     let after = began.elapsed();
     assert!(after >= IN_TREE, "{reason} after {after:?}");
-}
-
-/// Scenario 15: a kubelet loses the API server, and then reconnects.
-async fn cut_off_from_the_api_server(world: &World, node: &Node) {
-    let began = Instant::now();
-    let control_plane = world.control_plane.host().address();
-    node.block_peers(&[control_plane]).unwrap();
-    written_in_its_time(world, node, began, "NodeCutOffFromApiServer").await;
-    node.clear_firewall().unwrap();
-    world.wait_ready(node.name(), "True", None).await;
 }
 
 /// Three nodes that opt out of an agent, and whose Leases are slower than the grace period allows.

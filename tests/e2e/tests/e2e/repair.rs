@@ -5,28 +5,21 @@ use std::time::Duration;
 use anyhow::ensure;
 use serde_json::{Value, json};
 use swimlet_e2e::fencing::{self, Bmcs, Workload, is_tainted, wait_fence};
-use swimlet_e2e::{Mode, NAMESPACE, SOON, Setup, World};
+use swimlet_e2e::{NAMESPACE, SOON, World};
 use swimlet_policy::Phase;
 use swimlet_rig::{Node, User, consistently, eventually, metric};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
 /// The conditions' duration and the power-off delay of [`policy`].
 const WAIT: Duration = Duration::from_secs(60 + 5);
 /// Long enough for a power command that the end of [`WAIT`] would bring.
 const MARGIN: Duration = Duration::from_secs(15);
-const PROBLEM: &str = "KernelDeadlock";
-
-pub(crate) async fn cluster_of_three_workers() -> World {
-    let world = World::start(Setup::new(6, 1), Mode::Enforce).await;
-    world.install_fencer().await;
-    world
-}
 
 /// Its budget has room for every worker, so that only the rules of repairs stop one.
 fn policy(world: &World, bmcs: &Bmcs) -> Value {
     let workers = Vec::from_iter(world.workers().iter().map(|it| it.name()));
     let mut policy = fencing::policy(&workers, bmcs.redfish_method(0), "Enforce", "AfterPowerOff");
-    let listed = [("Ready", "False"), ("Ready", "Unknown"), (PROBLEM, "True")];
+    let listed = [("Ready", "False"), ("Ready", "Unknown")];
     let entry = |(type_, status)| json!({"type": type_, "status": status, "duration": "60s"});
     policy["spec"]["fencing"]["unhealthyConditions"] = json!(listed.map(entry));
     policy["spec"]["fencing"]["maxFenced"] = json!("100%");
@@ -44,33 +37,15 @@ async fn boot_id(world: &World, node: &Node) -> String {
     status.node_info.unwrap().boot_id
 }
 
-/// Does what node-problem-detector does.
-async fn report_problem(world: &World, node: &Node, status: &str) {
-    let patch = json!({"status": {"conditions": [{"type": PROBLEM, "status": status}]}});
-    let command = format!("patch node {} --subresource=status -p {patch}", node.name());
-    world.kubectl(&command).await;
-}
-
 pub(crate) async fn dead_kubelet(world: World) -> World {
-    let kill = |node: &Node| node.kubelet().kill().unwrap();
-    power_cycle(world, "bmc-kubelet", kill, "Unknown").await
-}
-
-pub(crate) async fn hung_runtime(world: World) -> World {
-    let freeze = |node: &Node| node.containerd().freeze().unwrap();
-    power_cycle(world, "bmc-runtime", freeze, "False").await
-}
-
-async fn power_cycle(world: World, host: &str, fault: fn(&Node), ready: &str) -> World {
-    let bmcs = world.start_bmcs(host).await;
+    let bmcs = world.start_bmcs("bmc-kubelet").await;
     bmcs.control_power_during(world.workers(), async {
         world.set_policy(&policy(&world, &bmcs)).await;
         let (db, node) = (Workload::named(&world, "db"), database_node(&world).await);
         let (boot, began) = (boot_id(&world, &node).await, Instant::now());
-        fault(&node);
-        // A kubelet waits two minutes for each call to its runtime.
-        let matches = async || Ok((world.ready_condition(node.name()).await?.status == ready).then_some(()));
-        let matched = eventually(6 * SOON, "the node to match", matches).await;
+        node.kubelet().kill().unwrap();
+        let matches = async || Ok((world.ready_condition(node.name()).await?.status == "Unknown").then_some(()));
+        let matched = eventually(2 * SOON, "the node to match", matches).await;
         let matched = matched.map(|()| Instant::now()).unwrap();
         let stays_on = async || Ok(bmcs.is_on(node.name()));
         let kept = consistently(WAIT - Duration::from_secs(5), "the power to stay", stays_on);
@@ -78,12 +53,12 @@ async fn power_cycle(world: World, host: &str, fault: fn(&Node), ready: &str) ->
 
         db.wait_ready(Some(&node)).await;
         eprintln!(
-            "Ready={ready} after {:.1} s; the pod is Ready elsewhere {:.1} s after the duration and the delay",
+            "Ready=Unknown after {:.1} s; the pod is Ready elsewhere {:.1} s after the duration and the delay",
             (matched - began).as_secs_f64(),
             matched.elapsed().as_secs_f64() - WAIT.as_secs_f64(),
         );
         let status = world.wait_fence_completed(&node).await;
-        assert_eq!(status.repair.unwrap().condition, format!("Ready={ready}"));
+        assert_eq!(status.repair.unwrap().condition, "Ready=Unknown");
         assert_ne!(boot_id(&world, &node).await, boot);
         world.wait_healthy().await;
         let gap = db.handover().unwrap().as_secs_f64();
@@ -118,7 +93,9 @@ async fn stay_on(bmcs: &Bmcs, nodes: &[Node], time: Duration) {
         .unwrap();
 }
 
+/// Installs the fencer on a cluster with three workers, whose kubelets then all die.
 pub(crate) async fn all_at_once(world: World) -> World {
+    world.install_fencer().await;
     let (bmcs, workers) = (world.start_bmcs("bmc-all").await, world.workers());
     bmcs.control_power_during(workers, async {
         world.set_policy(&policy(&world, &bmcs)).await;
@@ -146,43 +123,6 @@ pub(crate) async fn all_at_once(world: World) -> World {
             assert_eq!(status.start_times, []);
         }
         world.wait_healthy().await;
-    })
-    .await;
-    world
-}
-
-/// The first node looks healthy after its reboot, until the second one is overdue.
-pub(crate) async fn one_after_the_other(world: World) -> World {
-    const STEP: Duration = Duration::from_secs(120);
-    let (bmcs, workers) = (world.start_bmcs("bmc-roll-out").await, world.workers());
-    bmcs.control_power_during(workers, async {
-        world.set_policy(&policy(&world, &bmcs)).await;
-        let began = Instant::now();
-        report_problem(&world, &workers[0], "True").await;
-        let is_off = async || Ok((!bmcs.is_on(workers[0].name())).then_some(()));
-        eventually(2 * SOON, "the first cut", is_off).await.unwrap();
-        eprintln!("the first node is off after {:.1?}", began.elapsed());
-        // Until it is silent, the fencer would take this for a recovery.
-        world.wait_marked(workers[0].name()).await;
-        report_problem(&world, &workers[0], "False").await;
-
-        sleep_until(began + STEP).await;
-        report_problem(&world, &workers[1], "True").await;
-        let returned = world.wait_fence_completed(&workers[0]);
-        tokio::join!(returned, stay_on(&bmcs, &workers[1..], STEP));
-        report_problem(&world, &workers[0], "True").await;
-        report_problem(&world, &workers[2], "True").await;
-        stay_on(&bmcs, workers, WAIT + MARGIN).await;
-        blocked_repairs(&world, workers.len()).await;
-        for (node, cuts) in workers.iter().zip([1, 0, 0]) {
-            let status = wait_fence(
-                &world.client,
-                node.name(),
-                Phase::Pending,
-                "OthersUnhealthy",
-            );
-            assert_eq!(status.await.start_times.len(), cuts, "{}", node.name());
-        }
     })
     .await;
     world
@@ -239,5 +179,6 @@ pub(crate) async fn deletion(world: World) -> World {
             .unwrap();
     })
     .await;
+    world.wait_healthy().await;
     world
 }

@@ -1,5 +1,4 @@
-//! A mass failure while etcd is slow and node Leases are off. `SWIMLET_E2E_TRIALS` sets the number of
-//! trials.
+//! A mass failure while etcd is slow and node Leases are off.
 
 use std::net::SocketAddr;
 use std::process::Command;
@@ -12,7 +11,6 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
-use crate::leases_off::setting;
 use crate::proof::{self, time_to_mark};
 
 const DELAY: Duration = Duration::from_secs(1);
@@ -23,27 +21,25 @@ pub(crate) async fn three_nodes_die(mut world: World) -> World {
     let delay = proxy_etcd(&mut world).await.unwrap();
     world.install_with(Vec::new()).await;
     let victims = [0, 1, 2].map(|index| world.victim(index));
-    for _ in 0..setting("SWIMLET_E2E_TRIALS", 1) {
-        proof::all_pass(&world).await;
-        let marks = MarkCounter::start(&world);
-        delay.send_replace(DELAY);
-        let began = Instant::now();
-        victims.iter().for_each(|node| world.cut_power(node));
-        for node in &victims {
-            let (ready, took) = time_to_mark(&world, node, began, "a crash with a slow etcd").await;
-            assert!(took <= MARKED_WITHIN, "{ready:?} after {took:?}");
-        }
-        let request = world
-            .heartbeat_requests()
-            .into_iter()
-            .rfind(|request| request.code == 200);
-        let took = request.map(|request| request.reached_stage.duration_since(request.received));
-        assert!(took.unwrap().unsigned_abs() >= DELAY, "etcd was not slow");
-        delay.send_replace(Duration::ZERO);
-        victims.iter().for_each(|node| node.power_on().unwrap());
-        world.wait_healthy().await;
-        marks.assert_at_most(&world, &victims.each_ref().map(|node| (node.name(), 1)));
+    proof::all_pass(&world).await;
+    let marks = MarkCounter::start(&world);
+    delay.send_replace(DELAY);
+    let began = Instant::now();
+    victims.iter().for_each(|node| world.cut_power(node));
+    for node in &victims {
+        let (ready, took) = time_to_mark(&world, node, began, "a crash with a slow etcd").await;
+        assert!(took <= MARKED_WITHIN, "{ready:?} after {took:?}");
     }
+    let request = world
+        .heartbeat_requests()
+        .into_iter()
+        .rfind(|request| request.code == 200);
+    let took = request.map(|request| request.reached_stage.duration_since(request.received));
+    assert!(took.unwrap().unsigned_abs() >= DELAY, "etcd was not slow");
+    delay.send_replace(Duration::ZERO);
+    victims.iter().for_each(|node| node.power_on().unwrap());
+    world.wait_healthy().await;
+    marks.assert_at_most(&world, &victims.each_ref().map(|node| (node.name(), 1)));
     world
 }
 

@@ -25,7 +25,7 @@ const IDLE_SAMPLE: Duration = Duration::from_secs(10);
 const INOTIFY_PER_CLUSTER: usize = 100;
 /// A failed scenario takes its cluster down, so that the next has a clean one. This bounds the
 /// time of a run in which everything fails.
-const STARTS_PER_STAGE: usize = 2;
+const STARTS_PER_STAGE: usize = 3;
 /// Scenarios whose names start with one of these are ignored by default. `.ci/full` runs them.
 const SLOW: [&str; 2] = ["soak_", "full_"];
 

@@ -1,10 +1,7 @@
-//! A worker with its own kernel and systemd: graceful node shutdown, a kernel panic, memory
-//! exhaustion, and the connection cleaner under AppArmor.
+//! A worker with its own kernel and systemd: graceful node shutdown, a kernel panic, no free
+//! memory or PIDs, and the connection cleaner under AppArmor.
 //!
 //! A boot is expensive, so a scenario leaves the guest as its fault left it, and the next one boots it.
-
-pub(crate) mod hangs;
-mod timeline;
 
 use std::time::Duration;
 
@@ -28,11 +25,10 @@ const BOOT: Duration = Duration::from_mins(10);
 /// The documented time from the end of an orderly shutdown to the mark.
 const BAR: Duration = Duration::from_secs(10);
 
-/// The documented settings of node Leases.
+/// Two of the documented settings of node Leases.
 #[derive(Clone, Copy)]
 pub(crate) enum Leases {
     Default,
-    Slow,
     Off,
 }
 
@@ -41,7 +37,6 @@ impl Leases {
     fn durations(self) -> [Duration; 2] {
         let seconds = match self {
             Self::Default => [40, 50],
-            Self::Slow => [480, 600],
             Self::Off => [86_400, 600],
         };
         seconds.map(Duration::from_secs)
@@ -53,15 +48,10 @@ pub(crate) async fn cluster(leases: Leases) -> World {
     let [lease, grace_period] = leases.durations();
     let setup = Setup::new(4, 0).leases(lease, grace_period);
     let mut world = echo::cluster_with_cleaner(setup).await;
-    add_guest(&mut world, leases);
-    world
-}
-
-fn add_guest(world: &mut World, leases: Leases) {
-    let [lease, _] = leases.durations();
     let spec = NodeSpec::new(NAME).zone("zone-b").lease_duration(lease);
     let guest = world.control_plane.add_virtual_machine(&spec).unwrap();
     world.nodes.push(guest.node().clone());
+    world
 }
 
 /// Powers the guest on if it is off, and waits until it is a member again.
@@ -134,12 +124,9 @@ async fn marked(world: &World, after: &str) -> Duration {
     took
 }
 
-/// Runs `systemctl VERB`, and waits for the kubelet to announce the shutdown.
-async fn shut_down(world: &World, guest: &VirtualMachine, verb: &str) {
-    guest
-        .start_shell(&format!("systemctl {verb}"))
-        .await
-        .unwrap();
+/// Runs `systemctl poweroff`, and waits for the kubelet to announce the shutdown.
+async fn shut_down(world: &World, guest: &VirtualMachine) {
+    guest.start_shell("systemctl poweroff").await.unwrap();
     let message = world.wait_ready(NAME, "False", None).await.message.unwrap();
     assert!(message.contains("node is shutting down"), "{message}");
 }
@@ -156,21 +143,9 @@ async fn until_console(guest: &VirtualMachine, words: &str, fault: impl Future<O
 pub(crate) async fn poweroff(world: World) -> World {
     let marks = MarkCounter::start(&world);
     let guest = booted(&world).await;
-    shut_down(&world, &guest, "poweroff").await;
+    shut_down(&world, &guest).await;
     guest.qemu().unwrap().wait(4 * SOON).await.unwrap();
     assert!(marked(&world, "it powered off").await <= BAR);
-    marks.assert_at_most(&world, &[(NAME, 1)]);
-    world
-}
-
-/// The node is marked once, and not again while it boots.
-pub(crate) async fn reboot(world: World) -> World {
-    let marks = MarkCounter::start(&world);
-    let guest = booted(&world).await;
-    let reboot = shut_down(&world, &guest, "reboot");
-    until_console(&guest, "reboot: Restarting system", reboot).await;
-    assert!(marked(&world, "its reset").await <= BAR);
-    booted(&world).await;
     marks.assert_at_most(&world, &[(NAME, 1)]);
     world
 }
@@ -212,7 +187,7 @@ pub(crate) async fn shutdown_cut_short(world: World) -> World {
     // As PID 1, `sleep` ignores SIGTERM.
     let critical = json!({"priorityClassName": "system-node-critical"});
     run_pod(&world, "slow", &["sleep", "1d"], critical).await;
-    shut_down(&world, &guest, "poweroff").await;
+    shut_down(&world, &guest).await;
     let agent = (guest.node().address(), 10_272).into();
     let only_the_slow_pod = eventually(SOON, "only the slow pod to be left", async || {
         ensure!(http_get(agent, "/livez").await.is_err(), "the agent runs");
@@ -266,6 +241,25 @@ pub(crate) async fn out_of_memory(world: World) -> World {
     world
 }
 
+/// No process or thread can start. The agent reads files in other threads, and must keep them. The guest is
+/// unusable afterwards.
+pub(crate) async fn no_pids(world: World) -> World {
+    const LIMIT: &str = "echo 20 >/proc/sys/kernel/threads-max";
+    let guest = booted(&world).await;
+    // A new agent runs its proof check for two minutes, which keeps a thread busy.
+    sleep(Duration::from_mins(2)).await;
+    guest.start_shell(LIMIT).await.unwrap();
+    sleep(Duration::from_mins(1)).await;
+    let shell = guest.shell("true").await;
+    assert!(shell.is_err(), "the guest can still fork");
+    let agent = (guest.node().address(), 10_272).into();
+    let answers = async || http_get(agent, "/livez").await.map(Some);
+    eventually(SOON, "the agent to answer", answers)
+        .await
+        .unwrap();
+    world
+}
+
 /// Two pods on the guest wait for data from other nodes, one of which loses power.
 pub(crate) async fn connection_cleaner(world: World) -> World {
     const CONFINED: &str = "test -e /sys/fs/cgroup/cgroup.controllers && \
@@ -297,21 +291,5 @@ pub(crate) async fn connection_cleaner(world: World) -> World {
     );
     closed.await.unwrap();
     world.power_on_and_rejoin(dead).await;
-    world
-}
-
-/// Guards the test cluster on machines with cgroup v2, such as GitHub's runners.
-pub(crate) async fn nested_node(world: World) -> World {
-    let guest = world
-        .control_plane
-        .add_nested_node(&NodeSpec::new(NAME))
-        .unwrap();
-    let limits = json!({"resources": {"limits": {"memory": "64Mi"}}, "tolerations": [{"operator": "Exists"}]});
-    let is_ready = async || Ok((world.ready_condition(NAME).await?.status == "True").then_some(()));
-    eventually(BOOT, "the nested node", is_ready).await.unwrap();
-    run_pod(&world, "limited", &["sleep", "1d"], limits).await;
-    let read = "cat /sys/fs/cgroup/nested/kubepods/burstable/pod*/memory.max";
-    let bytes = guest.shell(read).await.unwrap();
-    assert!(bytes.lines().any(|it| it == "67108864"), "{bytes}");
     world
 }

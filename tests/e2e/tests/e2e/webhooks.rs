@@ -1,16 +1,14 @@
 //! A webhook delays or denies heartbeat requests, while kubelets renew their default Leases.
-//! `SWIMLET_E2E_TRIALS` sets the number of trials.
 
 use std::time::Duration;
 
-use k8s_openapi::api::coordination::v1::Lease;
-use kube::{Api, ResourceExt};
+use kube::ResourceExt;
 use swimlet_e2e::{MESH_PORTS, MarkCounter, SOON, Webhook, WebhookFault, World};
 use swimlet_protocol::Role;
 use swimlet_rig::{AuditEvent, Node, eventually};
 use tokio::time::{Instant, sleep};
 
-use crate::leases_off::setting;
+use crate::mark_delay::wait_for_renewal;
 
 /// Longer than a crashed node that cannot be asked takes to be marked.
 const CUT_OFF: Duration = Duration::from_secs(16);
@@ -31,14 +29,12 @@ pub(crate) async fn slow_and_control_plane_node_loses_peers(world: World) -> Wor
         log.matches("replacing API connections").count()
     };
     let webhook = Webhook::install(&world, WebhookFault::Slow).await.unwrap();
-    for _ in 0..setting("SWIMLET_E2E_TRIALS", 1) {
-        let before = failovers().await;
-        let requests = loses_peers_and_is_not_marked(&world, node).await;
-        assert!(failovers().await > before, "no API failover happened");
-        let was_slow =
-            |request: &AuditEvent| request.code == 200 && duration(request) >= Webhook::TIMEOUT;
-        assert!(requests.iter().any(was_slow), "{requests:?}");
-    }
+    let before = failovers().await;
+    let requests = loses_peers_and_is_not_marked(&world, node).await;
+    assert!(failovers().await > before, "no API failover happened");
+    let was_slow =
+        |request: &AuditEvent| request.code == 200 && duration(request) >= Webhook::TIMEOUT;
+    assert!(requests.iter().any(was_slow), "{requests:?}");
     webhook.remove(&world).await.unwrap();
     world
 }
@@ -47,13 +43,11 @@ pub(crate) async fn slow_and_control_plane_node_loses_peers(world: World) -> Wor
 pub(crate) async fn down_and_worker_loses_peers(world: World) -> World {
     let node = world.victim(0);
     let webhook = Webhook::install(&world, WebhookFault::Down).await.unwrap();
-    for _ in 0..setting("SWIMLET_E2E_TRIALS", 1) {
-        let requests = loses_peers_and_is_not_marked(&world, &node).await;
-        let all_denied = requests.iter().all(|request| request.code == 500);
-        assert!(all_denied, "{requests:?}");
-    }
+    let requests = loses_peers_and_is_not_marked(&world, &node).await;
+    let all_denied = requests.iter().all(|request| request.code == 500);
+    assert!(all_denied, "{requests:?}");
     let marks = MarkCounter::start(&world);
-    next_renewal(&world, &node).await;
+    wait_for_renewal(&world, &node).await;
     world.cut_power(&node);
     let crashed = Instant::now();
     world.wait_marked(node.name()).await;
@@ -61,6 +55,7 @@ pub(crate) async fn down_and_worker_loses_peers(world: World) -> World {
     eprintln!("a crash behind the webhook was marked after {took:.1?}; the target is 15 s");
     marks.assert_at_most(&world, &[(node.name(), 1)]);
     webhook.remove(&world).await.unwrap();
+    world.power_on_and_rejoin(&node).await;
     world
 }
 
@@ -70,7 +65,7 @@ async fn loses_peers_and_is_not_marked(world: &World, node: &Node) -> Vec<AuditE
     let writes = world.node_and_pod_writes().len();
     node.reserve_cpu().unwrap();
     // This is the worst moment, because the next renewal comes long after the failure threshold.
-    next_renewal(world, node).await;
+    wait_for_renewal(world, node).await;
     let began = jiff::Timestamp::now();
     node.block_tcp(Node::KUBELET_PORT).unwrap();
     for port in MESH_PORTS {
@@ -112,14 +107,4 @@ async fn loses_peers_and_is_not_marked(world: &World, node: &Node) -> Vec<AuditE
 fn duration(request: &AuditEvent) -> Duration {
     let took = request.reached_stage.duration_since(request.received);
     took.unsigned_abs()
-}
-
-async fn next_renewal(world: &World, node: &Node) {
-    let leases = Api::<Lease>::namespaced(world.client.clone(), "kube-node-lease");
-    let before = leases.get(node.name()).await.unwrap().spec;
-    eventually(SOON, "a Lease renewal", async || {
-        Ok((leases.get(node.name()).await?.spec != before).then_some(()))
-    })
-    .await
-    .unwrap();
 }

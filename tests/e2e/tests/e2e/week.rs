@@ -39,8 +39,7 @@ struct Week {
 pub(crate) async fn ordinary(world: World) -> World {
     let mut week = Week::begin(world).await;
     let nodes = week.world.nodes.clone();
-    for (index, node) in nodes.iter().enumerate() {
-        let boot = if index == 1 { SLOW_BOOT } else { QUICK_BOOT };
+    for (node, boot) in nodes.iter().zip([QUICK_BOOT, SLOW_BOOT]) {
         week.step("reboot", Some(node), async |it| it.reboot(node, boot).await)
             .await;
     }

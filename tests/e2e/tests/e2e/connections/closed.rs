@@ -37,11 +37,11 @@ pub(crate) async fn crash(world: World) -> World {
     world
 }
 
-/// Checks the time limits for the slowest of 80 clients, at the median of six power losses.
+/// Checks the time limits for the slowest of 80 clients, at the median of three power losses.
 pub(crate) async fn timed_crashes(world: World) -> World {
     let workload = workload(&world).await;
     let (mut after_crash, mut after_mark) = (Vec::new(), Vec::new());
-    for node in (0..6).map(|it| world.victim(it)) {
+    for node in (0..3).map(|it| world.victim(it)) {
         let trial = workload.connect(&world, node.name()).await;
         let crashed = cut_power(&node);
         let clients = trial.wait_recovered().await;

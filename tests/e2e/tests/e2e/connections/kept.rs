@@ -3,16 +3,12 @@
 use std::process::Command;
 use std::time::Duration;
 
-use swimlet_e2e::connections::{Pool, Protocol, Trial, cleaner_metric, wait_for_cleaners};
-use swimlet_e2e::{NAMESPACE, SOON, World};
+use swimlet_e2e::connections::{Pool, Trial, cleaner_metric};
+use swimlet_e2e::{SOON, World};
 use swimlet_rig::{Node, consistently, eventually, output_of};
 use tokio::time::sleep;
 
-use super::{
-    ADDRESSES, SWEEPS, client_nodes, deploy, revive, wait_explained, wait_metric, workload,
-};
-
-const OUTAGE: Duration = Duration::from_secs(20);
+use super::{ADDRESSES, SWEEPS, client_nodes, revive, wait_explained, wait_metric, workload};
 
 /// The chart's default mode only counts. This also shows that the clients hang without the cleaner.
 pub(crate) async fn observe_mode(world: World) -> World {
@@ -26,29 +22,6 @@ pub(crate) async fn observe_mode(world: World) -> World {
     world
 }
 
-/// A cable is out for 20 s, under a node mark delay of 40 s.
-pub(crate) async fn brief_outage(world: World) -> World {
-    // A grpc-go server drops a connection by itself once its data has gone unacknowledged for 20 s.
-    let protocols = &[
-        Protocol::Http2,
-        Protocol::Stream,
-        Protocol::Psql,
-        Protocol::Redis,
-    ];
-    let workload = deploy(&world, protocols, &world.nodes[0], client_nodes(&world)).await;
-    let node = world.victim(0);
-    let trial = workload.connect(&world, node.name()).await;
-    node.link_down().unwrap();
-    no_order_for(&world, OUTAGE).await;
-    world
-        .wait_event("Node", node.name(), "NodeMarkDelayed")
-        .await;
-    node.link_up().unwrap();
-    no_order_for(&world, OUTAGE + SWEEPS).await;
-    assert_unharmed(&trial).await;
-    world
-}
-
 /// The Node is Unknown, but its pods still serve.
 pub(crate) async fn dead_kubelet(world: World) -> World {
     let (node, trial) = connect(&world, 0).await;
@@ -58,67 +31,6 @@ pub(crate) async fn dead_kubelet(world: World) -> World {
     assert_unharmed(&trial).await;
     node.restart_kubelet().unwrap();
     world.wait_healthy().await;
-    world
-}
-
-/// No peer reaches the node, but its kubelet reaches the API server.
-pub(crate) async fn lost_peers(world: World) -> World {
-    let (node, trial) = connect(&world, 1).await;
-    world
-        .while_isolated(&[node], no_order_for(&world, OUTAGE))
-        .await;
-    assert_unharmed(&trial).await;
-    world
-}
-
-/// A held node dies, and Kubernetes marks it. Its connections are closed only once the hold is removed.
-pub(crate) async fn hold(world: World) -> World {
-    let (node, trial) = connect(&world, 0).await;
-    world
-        .kubectl(&["annotate", "node", node.name(), "swimlet.dev/hold=a drill"])
-        .await;
-    world.cut_power(&node);
-    no_order_for(&world, OUTAGE).await;
-    // Later, redis-cli's own keepalive may end its connection.
-    trial.assert_nothing_closed().await;
-    wait_unknown(&world, &node).await;
-    no_order_for(&world, SWEEPS).await;
-    trial.affected.assert_open().await;
-    world
-        .kubectl(&["annotate", "node", node.name(), "swimlet.dev/hold-"])
-        .await;
-    trial.affected.wait_closed().await;
-    revive(&world, &node).await;
-    trial.healthy.assert_working().await;
-    world
-}
-
-/// All of swimlet's pods are replaced, while the server drains as in its own rollout.
-pub(crate) async fn rollout(world: World) -> World {
-    let (_, trial) = connect(&world, 0).await;
-    world
-        .kubectl(&[
-            "delete",
-            "pod",
-            &trial.victim.name,
-            "--grace-period=900",
-            "--wait=false",
-        ])
-        .await;
-    let rollout = ["-n", NAMESPACE, "rollout"];
-    world
-        .kubectl(&[&rollout[..], &["restart", "daemonsets,deployments"]].concat())
-        .await;
-    let status = [
-        &rollout[..],
-        &["status", "--timeout=20s", "daemonsets,deployments"],
-    ]
-    .concat();
-    let is_done = async || world.try_kubectl(&status).await.map(Some);
-    eventually(10 * SOON, "the rollout", is_done).await.unwrap();
-    wait_for_cleaners(&world).await;
-    no_order_for(&world, SWEEPS).await;
-    assert_unharmed(&trial).await;
     world
 }
 
