@@ -75,7 +75,7 @@ const MASS: Bench = Bench {
 pub(crate) fn e2e(how: &How) -> anyhow::Result<Findings> {
     if how.quick {
         bail!(
-            "there is no quick run of this suite: `tests/run e2e power_loss` measures swimlet alone \
+            "there is no quick run of this suite: `tests/run e2e --ignored timing_pods` measures swimlet alone \
              in less time"
         );
     }

@@ -77,16 +77,16 @@ const STAGES: &[Stage] = stages! {
         "fencing_is_confined_by_validation_and_admission": fencing::admission,
     }
     World::start(Setup::new(5, 1), Mode::Observe) => {
-        "observe_changes_nothing_and_says_what_it_would_do": observe::death,
+        "observe_mode_reports_a_crash_and_marks_nothing": observe::death,
         "observe_drill_measures_kubernetes_beside_swimlet": drill::observe_mode,
-        "policies_set_the_mode_of_a_pool_and_overlaps_are_cautious": policies::pools,
+        "policies_set_the_mode_of_a_pool_and_observe_wins_an_overlap": policies::pools,
     }
     enforcing(6, 1) => {
-        "nothing_is_written_in_steady_state": quiet::steady_state,
+        "steady_state_has_no_writes_to_nodes_or_pods": quiet::steady_state,
         "members_run_without_privileges": quiet::unprivileged,
-        "a_dead_node_is_written_and_its_pods_leave": deaths::death,
-        "kubectl_swimlet_tells_why_a_node_was_written": ask::a_person_asks,
-        "the_leaders_node_fails": deaths::leaders_node_fails,
+        "a_crashed_node_is_marked_and_its_pods_leave_their_service": deaths::death,
+        "the_plugin_explains_why_a_node_was_marked": ask::a_person_asks,
+        "a_follower_takes_over_and_marks_the_leaders_node": deaths::leaders_node_fails,
     }
     pod_network::cluster() => {
         "pod_network_that_never_worked_is_found": pod_network::never_worked,
@@ -100,10 +100,10 @@ const STAGES: &[Stage] = stages! {
         "leases_off_a_zone_that_loses_power_is_marked": leases_off::zone_loses_power,
     }
     first_minutes::cluster() => {
-        "first_minutes_the_plugin_works_after_an_early_doctor_and_behind_a_firewall": first_minutes::firewall,
+        "diagnostics_work_after_an_early_doctor_and_behind_a_firewall": first_minutes::firewall,
     }
     mark_delay::cluster() => {
-        "mark_delay_a_brief_outage_takes_the_traffic_away_and_changes_no_node": mark_delay::cable_out,
+        "mark_delay_a_brief_outage_removes_the_endpoint_and_changes_no_node": mark_delay::cable_out,
     }
     // Last, so that few other clusters start while it measures.
     control_plane::with_cleaner() => {
@@ -112,85 +112,85 @@ const STAGES: &[Stage] = stages! {
 
     // The part `guides`.
     kubeadm::cluster() => {
-        "full_kubeadm_both_stages_an_upgrade_and_back": kubeadm::both_stages_and_back,
+        "full_kubeadm_both_lease_stages_survive_an_upgrade_and_are_reverted": kubeadm::both_stages_and_back,
     }
     World::without_swimlet(Setup::new(5, 1)) => {
         "full_impact_predicts_each_outage": impact::predictions,
     }
     echo::cluster_with_cleaner(Setup::new(5, 0)) => {
-        "full_an_ordinary_week_does_no_harm_and_a_crash_still_fails_over": week::ordinary,
+        "full_week_of_maintenance_does_no_harm_and_a_crash_still_fails_over": week::ordinary,
     }
     rollbacks::cluster() => {
-        "full_rollback_of_etcd_is_reported_and_the_runbook_cures_it": rollbacks::etcd_restored,
+        "full_rollback_of_etcd_is_reported_and_the_runbook_fixes_it": rollbacks::etcd_restored,
         "full_rollback_to_observe_takes_effect_while_a_node_is_down": rollbacks::to_observe,
     }
 
     // The part `leases`.
     proof::cluster() => {
-        "full_overdue_a_kubelet_under_another_host_name_is_named_and_not_marked": overdue::changed_host_name,
-        "full_proof_a_saturated_priority_level_marks_nothing": proof::priority_level_is_saturated,
-        "full_proof_a_deleted_service_account_marks_nothing": proof::service_account_is_deleted,
+        "full_leases_off_a_kubelet_with_another_host_name_is_reported_and_not_marked": overdue::changed_host_name,
+        "full_leases_off_a_saturated_priority_level_marks_nothing": proof::priority_level_is_saturated,
+        "full_leases_off_a_deleted_service_account_marks_nothing": proof::service_account_is_deleted,
     }
     proof::cluster() => {
-        "full_bad_day_a_node_dies_in_a_rollout_to_a_missing_image": node_requests::crash_in_a_stuck_rollout,
-        "full_proof_a_failed_kubelet_is_marked_during_a_roll_out": proof::roll_out_meets_a_failed_kubelet,
-        "full_bad_day_an_agent_restarts_behind_a_slow_pull": node_requests::restart_behind_a_slow_pull,
-        "full_proof_slow_start_after_a_reboot_marks_nothing": proof::slow_start_after_a_reboot,
+        "full_leases_off_a_crash_in_a_stuck_rollout_is_marked_within_60_s": node_requests::crash_in_a_stuck_rollout,
+        "full_leases_off_a_failed_kubelet_is_marked_during_a_rollout": proof::roll_out_meets_a_failed_kubelet,
+        "full_leases_off_an_agent_restart_behind_a_slow_pull_marks_nothing": node_requests::restart_behind_a_slow_pull,
+        "full_leases_off_a_slow_agent_start_after_a_reboot_marks_nothing": proof::slow_start_after_a_reboot,
     }
     like_kubernetes::cluster(6) => {
-        "full_like_kubernetes_a_crash_with_restored_agent_pods_is_marked_in_seconds": like_kubernetes::crash_with_restored_agent_pods,
+        "full_leases_off_a_crash_with_restored_agent_pods_is_marked_within_15_s": like_kubernetes::crash_with_restored_agent_pods,
         "full_leases_off_a_node_that_shuts_down_is_marked": leases_off::shutdown,
         "full_leases_off_a_zone_that_loses_its_peers_is_not_marked": leases_off::zone_loses_its_peers,
-        "full_like_kubernetes_a_throttled_kubelet_is_not_marked": like_kubernetes::kubelet_is_throttled,
-        "full_like_kubernetes_three_of_six_without_a_runtime_are_marked": like_kubernetes::three_nodes_lose_their_runtime,
+        "full_leases_off_a_throttled_kubelet_is_not_marked": like_kubernetes::kubelet_is_throttled,
+        "full_leases_off_three_nodes_of_six_without_a_runtime_are_marked": like_kubernetes::three_nodes_lose_their_runtime,
     }
     slow_leases::cluster() => {
         "full_slow_leases_survive_a_restart_a_join_an_election_and_rejected_renewals": slow_leases::disruptions,
     }
     World::without_swimlet(leases_off::setup(8)) => {
-        "full_bad_day_three_nodes_die_while_etcd_is_slow": slow_etcd::three_nodes_die,
+        "full_leases_off_three_crashes_are_marked_while_etcd_is_slow": slow_etcd::three_nodes_die,
     }
     regimes::with_slow_leases() => {
-        "full_the_relaxed_regime_in_proportion": regimes::relaxed,
+        "full_slow_leases_a_crash_a_dead_kubelet_and_a_node_without_an_agent_are_marked": regimes::relaxed,
     }
     like_kubernetes::cluster(8) => {
-        "full_like_kubernetes_three_hung_hosts_of_eight_are_marked": like_kubernetes::three_hosts_hang,
+        "full_leases_off_three_hung_hosts_of_eight_are_marked": like_kubernetes::three_hosts_hang,
     }
     regimes::with_unsafe_leases() => {
-        "full_scenario_35_slow_leases_under_a_short_grace_period": regimes::unsafe_leases,
+        "full_slow_leases_under_a_short_grace_period_are_reported": regimes::unsafe_leases,
     }
 
     // The part `outages`.
     outages::cluster() => {
-        "full_scenario_20_a_firewall_takes_most_agents_out_of_the_mesh": partitions::firewall,
-        "full_scenarios_17_and_18_the_small_side_of_a_split_writes_nothing": partitions::split,
-        "full_scenario_37_cut_off_from_peers_but_not_from_the_api_server": faults::cut_off_from_peers,
-        "full_scenario_13_an_agent_restarts_or_dies_alone": quiet::agent_restart,
-        "full_scenario_31_agent_and_kubelet_restart_together": quiet::both_restart,
+        "full_partition_of_most_agents_trips_the_quorum_breaker_and_marks_nothing": partitions::firewall,
+        "full_partition_a_leader_in_the_minority_steps_down_and_marks_nothing": partitions::split,
+        "full_partition_a_node_that_still_reaches_the_api_server_is_not_marked": faults::cut_off_from_peers,
+        "full_restart_or_crash_of_an_agent_marks_nothing": quiet::agent_restart,
+        "full_restart_of_agent_and_kubelet_marks_nothing": quiet::both_restart,
         "full_addresses_a_node_whose_firewall_rejects_everything_is_not_marked": addresses::rejecting_firewall,
         "full_addresses_a_node_with_only_an_external_ip_is_marked": addresses::external_ip_only,
         "full_addresses_a_dead_node_whose_address_floats_to_another_host_is_marked": addresses::floating_address,
-        "full_scenario_23_a_node_dies_while_the_api_server_is_away": outages::api_server_away,
-        "full_etcd_stands_still_and_nothing_is_written": outages::etcd_frozen,
-        "full_a_new_controller_manager_is_neither_fought_nor_doubled": outages::controller_manager_restarted,
-        "full_a_leader_without_the_api_server_makes_way": outages::leader_without_api_server,
-        "full_an_agent_whose_node_was_deleted_is_cut_off_until_it_is_made_again": revoked::node_deleted_and_made_again,
+        "full_outage_of_the_api_server_marks_only_the_node_that_crashed_in_it": outages::api_server_away,
+        "full_outage_of_etcd_marks_nothing": outages::etcd_frozen,
+        "full_restart_of_the_controller_manager_causes_no_second_mark": outages::controller_manager_restarted,
+        "full_outage_a_leader_without_the_api_server_is_replaced": outages::leader_without_api_server,
+        "full_revocation_disconnects_an_agent_until_its_node_is_created_again": revoked::node_deleted_and_made_again,
     }
     enforcing(6, 1) => {
-        "full_pending_pods_are_finished_by_the_operator_or_after_the_pause": pending::paused,
+        "full_pause_pending_pods_are_marked_by_the_operator_or_after_the_pause": pending::paused,
         "full_webhook_slow_a_control_plane_node_without_peers_is_not_marked": webhooks::slow_and_control_plane_node_loses_peers,
         "full_webhook_down_a_worker_without_peers_is_not_marked_until_it_crashes": webhooks::down_and_worker_loses_peers,
-        "full_repair_cuts_nothing_if_all_workers_fail_at_once": repair::all_at_once,
+        "full_repair_cuts_no_power_if_all_workers_fail_at_once": repair::all_at_once,
     }
     outages::three_servers() => {
-        "full_a_mark_follows_within_8_s_of_the_return_of_etcd": |world| outages::mark_follows_the_return(world, outages::Away::Etcd),
-        "full_a_mark_follows_within_8_s_of_the_return_of_the_api": |world| outages::mark_follows_the_return(world, outages::Away::ApiServers),
+        "full_outage_a_crash_is_marked_within_8_s_of_the_return_of_etcd": |world| outages::mark_follows_the_return(world, outages::Away::Etcd),
+        "full_outage_a_crash_is_marked_within_8_s_of_the_return_of_the_api_servers": |world| outages::mark_follows_the_return(world, outages::Away::ApiServers),
     }
     control_plane::with_a_long_controller_lease() => {
-        "full_control_plane_unplug_empties_no_service_and_its_endpoints_return": control_plane::brief_unplug,
+        "full_outage_of_a_control_plane_node_empties_no_service": control_plane::brief_unplug,
     }
     World::start(Setup::new(5, 1), Mode::Observe) => {
-        "full_observe_tells_a_live_node_from_a_brief_outage": observe::false_positives,
+        "full_observe_mode_distinguishes_a_live_node_from_a_brief_outage": observe::false_positives,
     }
 
     // The part `fencing`.
@@ -201,14 +201,14 @@ const STAGES: &[Stage] = stages! {
         "full_fencing_ignores_a_wrong_device_and_an_old_shutdown_taint": fencing::false_proof,
         "full_repair_a_node_with_a_dead_kubelet_is_power_cycled": repair::dead_kubelet,
         "full_repair_a_crashed_node_is_deleted_once": repair::deletion,
-        "full_fencing_without_a_bmc_needs_an_operator": fencing::operator,
+        "full_fencing_waits_for_an_operator_if_the_bmc_is_down": fencing::operator,
     }
     databases::proven_off::cluster() => {
-        "full_databases_fenced_keep_their_delay_while_the_power_is_on": databases::proven_off::device_reports_on,
-        "full_databases_fenced_fail_over_as_fast_as_without_a_delay": databases::proven_off::device_reports_off,
+        "full_fencing_keeps_a_node_mark_delay_while_the_power_is_on": databases::proven_off::device_reports_on,
+        "full_fencing_fails_over_as_fast_with_a_node_mark_delay_as_without": databases::proven_off::device_reports_off,
     }
     fencing::cluster_with_agents_image() => {
-        "full_fencing_by_ipmi_snmp_and_rest_agents_from_the_image": fencing::agents_from_the_image,
+        "full_fencing_works_with_the_images_ipmi_snmp_and_rest_agents": fencing::agents_from_the_image,
     }
 
     // The part `connections`.
@@ -239,27 +239,27 @@ const STAGES: &[Stage] = stages! {
 
     // The part `timings`.
     control_plane::with_cleaner() => {
-        "full_control_plane_losses_requests_and_watches_recover_within_11_s": control_plane::watches_recover,
+        "full_timing_control_plane_losses_requests_recover_in_9_s_and_watches_in_11_s": control_plane::watches_recover,
     }
     without_bmc::cluster() => {
-        "full_fencing_without_a_bmc_has_valid_recipes": without_bmc::validation,
-        "full_fencing_without_a_bmc_moves_a_pod_within_10_s_by_proxmox_or_a_plug": without_bmc::crashes,
+        "full_without_bmc_the_guides_recipes_are_valid": without_bmc::validation,
+        "full_without_bmc_proxmox_or_a_plug_moves_a_pod_within_10_s": without_bmc::crashes,
     }
     enforcing(6, 3) => {
-        "full_pods_leave_their_service_within_6_5_s_of_a_power_loss": deaths::seen_by_a_client,
+        "full_timing_pods_leave_their_service_within_6_5_s_of_a_power_loss": deaths::seen_by_a_client,
     }
 
     // The part `vm`.
     virtual_machine::cluster(Leases::Off) => {
-        "full_vm_no_leases_the_cleaner_works_under_apparmor": virtual_machine::connection_cleaner,
-        "full_vm_no_leases_a_poweroff_is_marked_within_10_s": virtual_machine::poweroff,
-        "full_vm_no_leases_a_shutdown_cut_short_is_marked_within_10_s": virtual_machine::shutdown_cut_short,
-        "full_vm_no_leases_a_host_out_of_memory_is_marked_and_explained": virtual_machine::out_of_memory,
+        "full_vm_the_connection_cleaner_works_under_apparmor": virtual_machine::connection_cleaner,
+        "full_vm_a_poweroff_is_marked_within_10_s": virtual_machine::poweroff,
+        "full_vm_a_power_loss_during_a_shutdown_is_marked_within_10_s": virtual_machine::shutdown_cut_short,
+        "full_vm_a_host_out_of_memory_is_marked_and_explained": virtual_machine::out_of_memory,
     }
     virtual_machine::cluster(Leases::Default) => {
-        "full_vm_default_leases_a_kernel_panic_is_marked_once": virtual_machine::kernel_panic,
-        "full_vm_default_leases_a_cordoned_node_keeps_its_power_in_a_plain_reboot": virtual_machine::reboot_keeps_power,
-        "full_vm_hangs_without_pids_the_agent_lives": virtual_machine::no_pids,
+        "full_vm_a_kernel_panic_is_marked_once_within_10_s": virtual_machine::kernel_panic,
+        "full_vm_a_cordoned_node_keeps_its_power_in_a_plain_reboot": virtual_machine::reboot_keeps_power,
+        "full_vm_the_agent_survives_a_host_without_free_pids": virtual_machine::no_pids,
     }
 
     // The part `other-stages`.
@@ -267,17 +267,17 @@ const STAGES: &[Stage] = stages! {
         "full_pod_network_without_forwarding_sets_the_condition": pod_network::forwarding_off,
         "full_pod_network_with_a_missing_route_names_the_pair": pod_network::missing_route,
         "full_pod_network_with_an_mtu_black_hole_names_the_node": pod_network::mtu_black_hole,
-        "full_pod_network_has_no_finding_for_a_roll_out_or_a_dead_host": pod_network::no_finding,
+        "full_pod_network_has_no_finding_for_a_rollout_or_a_dead_host": pod_network::no_finding,
     }
     install::without_dns() => {
         "full_install_a_request_on_a_tainted_node_is_echoed_and_evicts_nothing": install::tainted_node,
         "full_install_force_replace_keeps_the_ca": install::force_replace,
         "full_install_without_dns_a_crash_is_marked": install::crash,
-        "full_doctor_cures_a_replaced_signing_key": install::replaced_signing_key,
+        "full_diagnostics_fix_a_replaced_signing_key": install::replaced_signing_key,
     }
     first_minutes::cluster() => {
-        "full_first_minutes_a_webhook_that_fails_marks_is_named_and_exempted": first_minutes::mutating_webhook,
-        "full_first_minutes_doctor_cures_a_missing_binding_and_replaced_accounts": first_minutes::accounts,
+        "full_diagnostics_name_and_fix_a_webhook_that_blocks_marks": first_minutes::mutating_webhook,
+        "full_diagnostics_fix_a_missing_binding_and_replaced_service_accounts": first_minutes::accounts,
     }
     chart::cluster() => {
         "full_chart_other_ports_and_tolerations_work": chart::other_ports_and_tolerations,
@@ -292,17 +292,17 @@ const STAGES: &[Stage] = stages! {
     // `.ci/compat` runs these with other Kubernetes releases.
     fencing::cluster() => {
         "full_compat_a_crashed_node_is_marked": deaths::death,
-        "full_compat_a_node_loses_its_peers": faults::cut_off_from_peers,
+        "full_compat_a_node_that_loses_its_peers_is_not_marked": faults::cut_off_from_peers,
         "full_compat_a_crashed_node_is_fenced": fencing::crash,
         "full_compat_the_fencer_is_confined": fencing::admission,
     }
 
     // The baseline and the soaks.
     World::without_swimlet(three_servers(Pings::Default)) => {
-        "full_control_plane_losses_take_longer_with_kubernetes_alone": control_plane::kubernetes_alone,
+        "full_baseline_control_plane_losses_take_longer_with_kubernetes_alone": control_plane::kubernetes_alone,
     }
     leases_off::cluster() => {
-        "soak_without_leases_no_node_is_marked": leases_off::soak,
+        "soak_with_leases_off_marks_no_node": leases_off::soak,
     }
     pod_network::healthy_cluster() => {
         "soak_of_network_probes_has_no_finding": pod_network::soak,
