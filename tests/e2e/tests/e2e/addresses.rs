@@ -9,7 +9,7 @@ use swimlet_protocol::Role;
 use swimlet_rig::{Node, eventually};
 
 /// Five detection times, and less than the 50 s after which any node without heartbeats is marked.
-const REJECTING: Duration = Duration::from_secs(25);
+const REJECTED_FOR: Duration = Duration::from_secs(25);
 
 fn ip(node: &Node, arguments: &str) {
     node.run(Command::new("ip").args(arguments.split(' ')))
@@ -17,24 +17,24 @@ fn ip(node: &Node, arguments: &str) {
 }
 
 /// Sets or removes a hold, so that a node is not marked before its fault is complete.
-async fn hold(world: &World, node: &Node, suffix: &str) {
+async fn annotate_hold(world: &World, node: &Node, suffix: &str) {
     let annotation = format!("swimlet.dev/hold{suffix}");
     let annotate = ["annotate", "node", node.name(), &annotation];
     world.kubectl(&annotate).await;
 }
 
-/// The node dies first, because its kubelet would restore the InternalIP.
+/// The node loses power first, because its kubelet would restore the InternalIP.
 pub(crate) async fn external_ip_only(world: World) -> World {
     let marks = MarkCounter::start(&world);
     let dead = world.victim(0);
-    hold(&world, &dead, "=true").await;
+    annotate_hold(&world, &dead, "=true").await;
     world.cut_power(&dead);
     let addresses = json!([{ "type": "ExternalIP", "address": dead.address() }]);
     let patch = json!({ "status": { "addresses": addresses } }).to_string();
     let status = ["--subresource=status", "--type=merge", "-p", &patch];
     let command = [&["patch", "node", dead.name()], status.as_slice()].concat();
     world.kubectl(&command).await;
-    hold(&world, &dead, "-").await;
+    annotate_hold(&world, &dead, "-").await;
     world.wait_marked(dead.name()).await;
     world.power_on_and_rejoin(&dead).await;
     marks.assert_at_most(&world, &[(dead.name(), 1)]);
@@ -46,10 +46,10 @@ pub(crate) async fn floating_address(world: World) -> World {
     let marks = MarkCounter::start(&world);
     let (dead, heir) = (world.victim(1), world.victim(0));
     let leader = world.leader().await;
-    hold(&world, &dead, "=true").await;
+    annotate_hold(&world, &dead, "=true").await;
     world.cut_power(&dead);
     ip(&heir, &format!("address add {}/32 dev lo", dead.address()));
-    for node in world.nodes.iter().filter(|it| it.name() != dead.name()) {
+    for node in world.nodes.iter().filter(|node| node.name() != dead.name()) {
         ip(node, &format!("neighbour flush to {}", dead.address()));
     }
     let ignored = format!("the certificate belongs to node {}", heir.name());
@@ -59,7 +59,7 @@ pub(crate) async fn floating_address(world: World) -> World {
     })
     .await
     .unwrap();
-    hold(&world, &dead, "-").await;
+    annotate_hold(&world, &dead, "-").await;
     world.wait_marked(dead.name()).await;
     ip(&heir, &format!("address del {}/32 dev lo", dead.address()));
     world.power_on_and_rejoin(&dead).await;
@@ -72,7 +72,7 @@ pub(crate) async fn rejecting_firewall(world: World) -> World {
     let marks = MarkCounter::start(&world);
     let node = world.victim(0);
     node.reject_all().unwrap();
-    marks.assert_at_most_for(&world, REJECTING, &[]).await;
+    marks.assert_at_most_for(&world, REJECTED_FOR, &[]).await;
     node.clear_firewall().unwrap();
     world.wait_healthy().await;
     world

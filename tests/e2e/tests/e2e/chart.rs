@@ -21,7 +21,7 @@ pub(crate) async fn other_ports_and_tolerations(world: World) -> World {
         "aggregator": { "ports": { "mesh": 7001, "admin": 7003 } },
     });
     upgrade(&world, values, &[]).await;
-    mesh_is_whole(&world).await;
+    wait_doctor_passes(&world).await;
     marks.assert_at_most(&world, &[]);
 
     let node = world.victim(0);
@@ -47,11 +47,11 @@ pub(crate) async fn upgrade(world: &World, values: Value, flags: &[&str]) {
 }
 
 /// Waits until `doctor` finds all aggregators, a leader, every agent and every kubelet port.
-async fn mesh_is_whole(world: &World) {
+async fn wait_doctor_passes(world: &World) {
     let mut doctor = world.plugin(&["doctor", "-o", "json"]).await;
-    eventually(3 * SOON, "doctor to find the mesh whole", async || {
-        let found: Value = serde_json::from_slice(&doctor.output().await?.stdout)?;
-        let checks = found["checks"].as_array().unwrap();
+    eventually(3 * SOON, "doctor to find a healthy mesh", async || {
+        let report: Value = serde_json::from_slice(&doctor.output().await?.stdout)?;
+        let checks = report["checks"].as_array().unwrap();
         for name in [
             "aggregators",
             "leader",
@@ -60,10 +60,10 @@ async fn mesh_is_whole(world: &World) {
             "nodes",
             "writes",
         ] {
-            let check = checks.iter().find(|it| it["name"] == name);
+            let check = checks.iter().find(|check| check["name"] == name);
             ensure!(
-                check.is_some_and(|it| it["health"] == "fine"),
-                "{name}: {found:#}"
+                check.is_some_and(|check| check["health"] == "fine"),
+                "{name}: {report:#}"
             );
         }
         Ok(Some(()))

@@ -10,14 +10,14 @@ use anyhow::ensure;
 use swimlet_e2e::connections::{
     Protocol, Workload, cleaner_flags, cleaner_metric, wait_for_cleaners,
 };
-use swimlet_e2e::{Mode, SOON, Setup, World, kubectl_folder};
-use swimlet_rig::{DeadConnections, Node, ProxyMode, User, eventually};
+use swimlet_e2e::{Mode, SOON, Setup, World};
+use swimlet_rig::{DeadConnections, Node, ProxyMode, eventually};
 
-use crate::ask;
+use crate::plugin::admin_output;
 
-const ADDRESSES: &str = "swimlet_cleaner_addresses";
+const ORDERED_ADDRESSES: &str = "swimlet_cleaner_addresses";
 /// Long enough for an order to arrive and for several sweeps.
-const SWEEPS: Duration = Duration::from_secs(5);
+const SEVERAL_SWEEPS: Duration = Duration::from_secs(5);
 
 /// A cluster with one control-plane node.
 pub(crate) async fn cluster(nodes: usize, cleaner: Mode) -> World {
@@ -43,7 +43,7 @@ async fn start(mut setup: Setup, flags: Vec<String>) -> World {
         node.run(Command::new("nft").arg("list table ip6 kube-proxy"))
             .is_ok()
     };
-    let in_nftables_mode = client_nodes(&world).iter().filter(|it| has_table(it));
+    let in_nftables_mode = client_nodes(&world).iter().filter(|node| has_table(node));
     assert_eq!(in_nftables_mode.count(), 1);
     world
 }
@@ -65,7 +65,7 @@ async fn deploy(
     clients: &[Node],
 ) -> Workload {
     wait_for_cleaners(world).await;
-    let clients: Vec<_> = clients.iter().map(|it| it.name()).collect();
+    let clients: Vec<_> = clients.iter().map(|node| node.name()).collect();
     Workload::deploy(world, protocols, survivor.name(), &clients).await
 }
 
@@ -82,16 +82,19 @@ async fn wait_metric(nodes: &[Node], series: &str, is_reached: impl Fn(f64) -> b
 }
 
 /// Boots the node, and waits until its order has ended.
-async fn revive(world: &World, node: &Node) {
+async fn power_on_and_end_order(world: &World, node: &Node) {
     world.power_on_and_rejoin(node).await;
-    wait_metric(world.aggregator_nodes(), ADDRESSES, |it| it == 0.0).await;
+    wait_metric(world.aggregator_nodes(), ORDERED_ADDRESSES, |addresses| {
+        addresses == 0.0
+    })
+    .await;
 }
 
 /// Waits until the rows "`verb` N connections" of `explain` add up to `at_least`. Each leader has
 /// its own row.
-async fn wait_explained(world: &World, node: &Node, verb: &str, at_least: usize) -> String {
+async fn wait_explain_counts(world: &World, node: &Node, verb: &str, at_least: usize) -> String {
     let explained = async || {
-        let page = plugin(world, &["explain", node.name()]).await;
+        let output = admin_output(world, &["explain", node.name()]).await;
         let count = |rest: &str| {
             rest.split_once(" connection")?
                 .0
@@ -100,16 +103,11 @@ async fn wait_explained(world: &World, node: &Node, verb: &str, at_least: usize)
                 .parse::<usize>()
                 .ok()
         };
-        let total: usize = page.split(verb).skip(1).filter_map(count).sum();
-        ensure!(total >= at_least, "{page}");
-        Ok(Some(page))
+        let total: usize = output.split(verb).skip(1).filter_map(count).sum();
+        ensure!(total >= at_least, "{output}");
+        Ok(Some(output))
     };
     eventually(SOON, "explain to count the connections", explained)
         .await
         .unwrap()
-}
-
-pub(crate) async fn plugin(world: &World, arguments: &[&str]) -> String {
-    let admin = world.control_plane.kubeconfig(&User::Admin).await.unwrap();
-    ask::words(&ask::ask(&kubectl_folder(world), &admin, arguments).await)
 }

@@ -10,7 +10,7 @@ use swimlet_e2e::{MarkCounter, Mode, SOON, World};
 use swimlet_rig::{consistently, eventually};
 use tokio::time::{Instant, sleep_until};
 
-use crate::leases_off::setting;
+use crate::leases_off::number_from_env;
 
 const ROLES: [Leads; 4] = [
     Leads::ControllerManager,
@@ -20,21 +20,21 @@ const ROLES: [Leads; 4] = [
 ];
 
 /// The limits of one measured time, in seconds.
-struct Bar {
+struct Limits {
     median: f64,
     slowest: f64,
 }
 
 /// The median is that of the trials in which etcd's leader survives.
-const MARKED: Bar = Bar {
+const MARKED: Limits = Limits {
     median: 6.5,
     slowest: 12.0,
 };
-const LAST_FAILED_REQUEST: Bar = Bar {
+const LAST_FAILED_REQUEST: Limits = Limits {
     median: 9.0,
     slowest: 14.0,
 };
-const WATCH_RECOVERED: Bar = Bar {
+const WATCH_RECOVERED: Limits = Limits {
     median: 11.0,
     slowest: 25.0,
 };
@@ -72,10 +72,10 @@ pub(crate) async fn one_loss(world: World) -> World {
 }
 
 /// The victim has each role once, unless `SWIMLET_E2E_TRIALS` sets another number of trials.
-pub(crate) async fn watches_recover(world: World) -> World {
+pub(crate) async fn repeated_losses(world: World) -> World {
     let mut series = Series::new(world).await.with_controllers().await;
-    let trials = setting("SWIMLET_E2E_TRIALS", ROLES.len() as u64);
-    let losses = run(&mut series, trials.try_into().unwrap(), wait_for_cleaners).await;
+    let trials = number_from_env("SWIMLET_E2E_TRIALS", ROLES.len() as u64);
+    let losses = run_trials(&mut series, trials.try_into().unwrap(), wait_for_cleaners).await;
     let controllers = || losses.iter().flat_map(|loss| &loss.controllers);
     let kept = controllers().filter(|recovery| recovery.kept_lease).count();
     eprintln!(
@@ -92,7 +92,7 @@ pub(crate) async fn watches_recover(world: World) -> World {
 /// live node here, because a kubelet that is connected to the dead API server renews no Lease for up to 55 s.
 pub(crate) async fn kubernetes_alone(world: World) -> World {
     let mut series = Series::new(world).await.with_controllers().await;
-    for loss in run(&mut series, ROLES.len(), async |_| ()).await {
+    for loss in run_trials(&mut series, ROLES.len(), async |_| ()).await {
         assert!(
             loss.last_failure.as_secs_f64() > LAST_FAILED_REQUEST.slowest,
             "{loss}"
@@ -168,7 +168,11 @@ pub(crate) async fn brief_unplug(world: World) -> World {
 }
 
 /// Runs trials in which the victim has each role in turn. `prepare` runs before each.
-async fn run(series: &mut Series, trials: usize, prepare: impl AsyncFn(&World)) -> Vec<Loss> {
+async fn run_trials(
+    series: &mut Series,
+    trials: usize,
+    prepare: impl AsyncFn(&World),
+) -> Vec<Loss> {
     let mut losses = Vec::new();
     for leads in ROLES.into_iter().cycle().take(trials) {
         prepare(&series.world).await;
@@ -186,17 +190,17 @@ fn check_marks(losses: &[Loss]) {
     let with_etcd = losses
         .iter()
         .filter(|loss| !loss.leads.includes(Leads::Etcd));
-    MARKED.check(&Vec::from_iter(with_etcd.cloned()), marked);
+    MARKED.check(&Vec::from_iter(with_etcd.cloned()), time_to_mark);
     losses.iter().for_each(check_trial);
 }
 
 fn check_trial(loss: &Loss) {
-    assert!(marked(loss).as_secs_f64() <= MARKED.slowest, "{loss}");
+    assert!(time_to_mark(loss).as_secs_f64() <= MARKED.slowest, "{loss}");
     assert!(endpoint_lag(loss) <= ENDPOINT_AFTER_POD, "{loss}");
     assert!(loss.affected_survivors.is_empty(), "{loss}");
 }
 
-impl Bar {
+impl Limits {
     fn check(&self, losses: &[Loss], time: fn(&Loss) -> Duration) {
         let mut times: Vec<_> = losses.iter().map(time).collect();
         times.sort();
@@ -210,7 +214,7 @@ impl Bar {
     }
 }
 
-fn marked(loss: &Loss) -> Duration {
+fn time_to_mark(loss: &Loss) -> Duration {
     loss.marks.node.max(loss.marks.pod)
 }
 

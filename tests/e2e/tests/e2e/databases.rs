@@ -14,11 +14,11 @@ use swimlet_protocol::Role;
 use swimlet_rig::{Node, consistently, eventually};
 use tokio::time::Instant;
 
-use crate::connections::plugin;
 use crate::mark_delay::wait_for_renewal;
+use crate::plugin::admin_output;
 
 /// The time in which other pods leave their Services.
-const LEFT_BY: Duration = Duration::from_millis(6_500);
+const ENDPOINT_REMOVED_BY: Duration = Duration::from_millis(6_500);
 /// A probe that was under way when the node crashed dates the failure a little before 40 s.
 const MARKED_FROM: Duration = Duration::from_millis(39_500);
 const MARKED_BY: Duration = Duration::from_secs(45);
@@ -63,7 +63,7 @@ pub(crate) async fn unplugged(world: World) -> World {
     trial.assert_nothing_closed().await;
     world.wait_healthy().await;
     marks.assert_at_most(&world, &[]);
-    assert!(left <= LEFT_BY, "{left:?}");
+    assert!(left <= ENDPOINT_REMOVED_BY, "{left:?}");
     world
 }
 
@@ -78,7 +78,7 @@ pub(crate) async fn power_losses(world: World) -> World {
     world.wait_endpoint(&plain, false).await;
     let left = crashed.elapsed();
     eprintln!("without a database: Node and pod marked after {left:.1?}");
-    assert!(left <= LEFT_BY, "{left:?}");
+    assert!(left <= ENDPOINT_REMOVED_BY, "{left:?}");
     world.power_on_and_rejoin(&plain).await;
 
     for ((node, database), changes_leader) in others.iter().zip(databases).zip([false, true]) {
@@ -101,7 +101,7 @@ pub(crate) async fn power_losses(world: World) -> World {
 }
 
 /// Every aggregator crashes during the wait. This is its stage's last scenario.
-pub(crate) async fn swimlet_stops(world: World) -> World {
+pub(crate) async fn all_aggregators_crash(world: World) -> World {
     let node = world.victim(2);
     let database = start_database(&world, &node).await;
     let crashed = crash(&world, &node).await;
@@ -132,8 +132,11 @@ async fn start_database(world: &World, node: &Node) -> String {
     let label = format!("label --overwrite pod {name} cnpg.io/podRole=instance");
     world.kubectl(&label).await;
     let is_named = async || {
-        let page = plugin(world, &["explain", node.name()]).await;
-        anyhow::ensure!(page.contains(&format!("default/{name} waits")), "{page}");
+        let output = admin_output(world, &["explain", node.name()]).await;
+        anyhow::ensure!(
+            output.contains(&format!("default/{name} waits")),
+            "{output}"
+        );
         Ok(is_pod_ready(world, &name).await?.then_some(()))
     };
     eventually(SOON, "explain to name the pod", is_named)

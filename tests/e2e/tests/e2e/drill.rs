@@ -21,9 +21,9 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-const OURS: &str = "app.kubernetes.io/name=swimlet-drill";
+const SELECTOR: &str = "app.kubernetes.io/name=swimlet-drill";
 const PORT: u16 = 8080;
-const AGREEMENT_S: f64 = 1.5;
+const TOLERANCE_S: f64 = 1.5;
 
 /// Three control-plane nodes and a worker, with the cleaner and with kube-proxy's default pings.
 pub(crate) async fn cluster() -> World {
@@ -37,9 +37,9 @@ pub(crate) async fn cluster() -> World {
 
 pub(crate) async fn worker(world: World) -> World {
     let victim = world.victim(0);
-    let report = compare(&world, &victim, &world.nodes[0]).await;
+    let report = run_drill_and_compare(&world, &victim, &world.nodes[0]).await;
     assert_eq!(
-        entry(&report, "node-mark", None)["text"],
+        timeline_entry(&report, "node-mark", None)["text"],
         "swimlet marked the Node"
     );
     assert_eq!(slow_stages(&report), [""; 0]);
@@ -52,7 +52,7 @@ pub(crate) async fn control_plane_node(mut world: World) -> World {
     let index = server_of_two_proxies(&world).await;
     let (victim, server) = (&world.nodes[index], &world.nodes[(index + 1) % 3]);
     world.client = world.control_plane.client_at(server).await.unwrap();
-    let report = compare(&world, victim, server).await;
+    let report = run_drill_and_compare(&world, victim, server).await;
     assert!(slow_stages(&report).contains(&"new-requests"));
     assert!(report["slow"].to_string().contains("Shorten its pings"));
     world
@@ -65,13 +65,13 @@ pub(crate) async fn observe_mode(world: World) -> World {
         .aggregator_nodes()
         .iter()
         .rfind(|node| node.name() != leader.name());
-    let report = compare(&world, victim.unwrap(), &world.nodes[0]).await;
+    let report = run_drill_and_compare(&world, victim.unwrap(), &world.nodes[0]).await;
     assert_eq!(
-        entry(&report, "node-mark", None)["text"],
+        timeline_entry(&report, "node-mark", None)["text"],
         "Kubernetes marked the Node"
     );
     assert_eq!(
-        entry(&report, "would-mark", None)["text"],
+        timeline_entry(&report, "would-mark", None)["text"],
         "swimlet would have marked the Node"
     );
     assert_eq!(slow_stages(&report), ["pod-mark", "open-connection"]);
@@ -109,18 +109,19 @@ async fn server_of_two_proxies(world: &World) -> usize {
 }
 
 /// Runs a drill, cuts the power when asked to, and checks each time. `server` runs an API server.
-async fn compare(world: &World, victim: &Node, server: &Node) -> Value {
+async fn run_drill_and_compare(world: &World, victim: &Node, server: &Node) -> Value {
     let mut drill = start_drill(world, victim).await;
     let mut lines = BufReader::new(drill.stderr.take().unwrap()).lines();
     read_until(&mut lines, "Cut the power").await;
 
-    let ours = ListParams::default().labels(OURS);
+    let drill_objects = ListParams::default().labels(SELECTOR);
     let services = Api::<Service>::namespaced(world.client.clone(), NAMESPACE);
     let pods = Api::<Pod>::namespaced(world.client.clone(), NAMESPACE);
-    let service = services.list(&ours).await.unwrap().items.remove(0);
-    let target = pods.list(&ours).await.unwrap().items.remove(0);
+    let service = services.list(&drill_objects).await.unwrap().items.remove(0);
+    let target = pods.list(&drill_objects).await.unwrap().items.remove(0);
     let servers = std::slice::from_ref(server);
-    let history = History::of_service(world, servers, NAMESPACE, &service.name_any(), OURS).await;
+    let history =
+        History::of_service(world, servers, NAMESPACE, &service.name_any(), SELECTOR).await;
     let [service, target] = [
         service.spec.unwrap().cluster_ip,
         target.status.unwrap().pod_ip,
@@ -154,8 +155,8 @@ async fn compare(world: &World, victim: &Node, server: &Node) -> Value {
     let (ended, output) = tokio::join!(reading, drill.wait_with_output());
     let output = output.unwrap();
     assert!(output.status.success(), "{output:?}");
-    assert_eq!(pods.list(&ours).await.unwrap().items, []);
-    assert_eq!(services.list(&ours).await.unwrap().items, []);
+    assert_eq!(pods.list(&drill_objects).await.unwrap().items, []);
+    assert_eq!(services.list(&drill_objects).await.unwrap().items, []);
 
     let marks = history.wait_marks(victim, cut).await;
     let marks = [
@@ -197,11 +198,13 @@ async fn read_until(lines: &mut Lines<BufReader<ChildStderr>>, start: &str) {
 
 fn assert_agreement(report: &Value, expected: &[(&str, Option<&str>, Option<Duration>)]) {
     let mut agrees = true;
-    for (stage, client, ours) in expected {
-        let drills = entry(report, stage, *client)["seconds"].as_f64();
-        eprintln!("{stage} {client:?}: the drill {drills:?}, the test {ours:.1?}");
-        agrees &= match (drills, ours) {
-            (Some(drills), Some(ours)) => (drills - ours.as_secs_f64()).abs() <= AGREEMENT_S,
+    for (stage, client, measured) in expected {
+        let reported = timeline_entry(report, stage, *client)["seconds"].as_f64();
+        eprintln!("{stage} {client:?}: the drill {reported:?}, the test {measured:.1?}");
+        agrees &= match (reported, measured) {
+            (Some(reported), Some(measured)) => {
+                (reported - measured.as_secs_f64()).abs() <= TOLERANCE_S
+            }
             (None, None) => *stage == "open-connection",
             _ => false,
         };
@@ -259,7 +262,7 @@ async fn failed_connects(service: SocketAddr, running: &mpsc::Sender<()>) -> Vec
     requests.join_all().await.into_iter().flatten().collect()
 }
 
-fn entry<'a>(report: &'a Value, stage: &str, client: Option<&str>) -> &'a Value {
+fn timeline_entry<'a>(report: &'a Value, stage: &str, client: Option<&str>) -> &'a Value {
     let mut entries = report["timeline"].as_array().unwrap().iter();
     entries
         .find(|entry| entry["stage"] == stage && entry["client"].as_str() == client)

@@ -48,17 +48,17 @@ fn pods(world: &World) -> Api<Pod> {
 }
 
 /// Waits for the StatefulSet's pod to be Ready, but not on `avoid`. Returns its UID and its node.
-async fn database(world: &World, avoid: Option<&Node>) -> (String, Node) {
+async fn wait_database(world: &World, avoid: Option<&Node>) -> (String, Node) {
     let (pod, name) = Workload::named(world, "db").wait_ready(avoid).await;
     let node = world.nodes.iter().find(|node| node.name() == name);
     (pod, node.unwrap().clone())
 }
 
-async fn wait_fence(world: &World, node: &Node, phase: Phase, words: &str) -> NodeFenceStatus {
-    fencing::wait_fence(&world.client, node.name(), phase, words).await
+async fn wait_fence(world: &World, node: &Node, phase: Phase, phrase: &str) -> NodeFenceStatus {
+    fencing::wait_fence(&world.client, node.name(), phase, phrase).await
 }
 
-async fn nothing_is_released(world: &World, node: &Node, pod: &str) {
+async fn assert_not_released(world: &World, node: &Node, pod: &str) {
     let keeps = async || {
         let same = pods(world).get("db-0").await?.metadata.uid.as_deref() == Some(pod);
         Ok(same && !is_tainted(&world.node(node.name()).await?))
@@ -69,15 +69,20 @@ async fn nothing_is_released(world: &World, node: &Node, pod: &str) {
 }
 
 /// Waits until a fencer has read the Node again.
-async fn fencer_reads(world: &World, node: &Node) {
+async fn wait_fencer_reads_node(world: &World, node: &Node) {
     let fencer = User::service_account(NAMESPACE, "swimlet-fencer").username();
     let began = Timestamp::now();
     let read = eventually(SOON, "the fencer to read the Node", async || {
-        let reads = world.control_plane.audit_where(|it| {
-            let request = (&*it.verb, &*it.resource, &*it.name, it.code);
-            it.user == fencer
-                && it.received > began
-                && request == ("get", "nodes", node.name(), 200)
+        let reads = world.control_plane.audit_where(|request| {
+            let call = (
+                &*request.verb,
+                &*request.resource,
+                &*request.name,
+                request.code,
+            );
+            request.user == fencer
+                && request.received > began
+                && call == ("get", "nodes", node.name(), 200)
         })?;
         Ok((!reads.is_empty()).then_some(()))
     });
@@ -85,12 +90,15 @@ async fn fencer_reads(world: &World, node: &Node) {
 }
 
 /// Waits for the node to return, and checks that no two pods have written at the same time.
-async fn returns(world: &World, node: &Node) {
+async fn wait_return_without_overlap(world: &World, node: &Node) {
     world.wait_fence_completed(node).await;
     world.wait_healthy().await;
     let db = Workload::named(world, "db");
     db.handover().unwrap();
-    assert_eq!(db.turns().pop().unwrap().pod, database(world, None).await.0);
+    assert_eq!(
+        db.turns().pop().unwrap().pod,
+        wait_database(world, None).await.0
+    );
 }
 
 async fn kill_fencers(world: &World) {
@@ -108,10 +116,10 @@ pub(crate) async fn crash(world: World) -> World {
             .set_policy(&policy(bmcs.redfish_method(0), "Enforce", "AfterPowerOff"))
             .await;
         assert_eq!(check.healthy_devices, 2, "{check:?}");
-        let (_, node) = database(&world, None).await;
+        let (_, node) = wait_database(&world, None).await;
         let began = Instant::now();
         bmcs.switch(&node, false);
-        let (replacement, _) = database(&world, Some(&node)).await;
+        let (replacement, _) = wait_database(&world, Some(&node)).await;
         eprintln!(
             "crash to a Ready replacement: {:.1} s",
             began.elapsed().as_secs_f64()
@@ -132,15 +140,15 @@ pub(crate) async fn crash(world: World) -> World {
             "the fencer did not cut the power, so it must not restore it"
         );
         bmcs.switch(&node, true);
-        returns(&world, &node).await;
-        assert_eq!(database(&world, None).await.0, replacement);
+        wait_return_without_overlap(&world, &node).await;
+        assert_eq!(wait_database(&world, None).await.0, replacement);
     })
     .await;
     world
 }
 
 /// The node runs behind a pulled cable, and its BMC fails in one way after the other.
-pub(crate) async fn cut_off(world: World) -> World {
+pub(crate) async fn cable_out_with_faulty_bmc(world: World) -> World {
     let bmcs = world.start_bmcs("bmc-cut-off").await;
     bmcs.control_power_during(world.workers(), async {
         let check = world
@@ -150,14 +158,14 @@ pub(crate) async fn cut_off(world: World) -> World {
             check
                 .problems
                 .iter()
-                .map(|it| &it.reason)
+                .map(|problem| &problem.reason)
                 .eq(["UUIDMismatch"; 2]),
             "{check:?}"
         );
-        let (pod, node) = database(&world, None).await;
-        let blocked = async |phase, words| {
-            let status = wait_fence(&world, &node, phase, words).await;
-            nothing_is_released(&world, &node, &pod).await;
+        let (pod, node) = wait_database(&world, None).await;
+        let blocked = async |phase, phrase| {
+            let status = wait_fence(&world, &node, phase, phrase).await;
+            assert_not_released(&world, &node, &pod).await;
             assert!(WORKERS.iter().all(|node| bmcs.is_on(node)));
             assert!(!status.message.contains(PASSWORD));
         };
@@ -180,20 +188,20 @@ pub(crate) async fn cut_off(world: World) -> World {
 
         kill_fencers(&world).await;
         bmcs.set_fault(node.name(), "");
-        database(&world, Some(&node)).await;
-        returns(&world, &node).await;
+        wait_database(&world, Some(&node)).await;
+        wait_return_without_overlap(&world, &node).await;
     })
     .await;
     world
 }
 
 /// Each workload gets exactly one new pod, and the machine stays off until its volume is detached.
-pub(crate) async fn workloads(world: World) -> World {
+pub(crate) async fn workloads_move(world: World) -> World {
     let bmcs = world.start_bmcs("bmc-workloads").await;
     bmcs.control_power_during(world.workers(), async {
         let policy = policy(bmcs.redfish_method(0), "Enforce", "AfterPowerOff");
         world.apply(&policy).await.unwrap();
-        let (_, node) = database(&world, None).await;
+        let (_, node) = wait_database(&world, None).await;
         let (spare, mut workloads) = (world.nodes[2].name(), Vec::new());
         for (kind, name) in [
             (Kind::StatefulSetWithVolume, "disk"),
@@ -206,11 +214,13 @@ pub(crate) async fn workloads(world: World) -> World {
             assert_eq!(workload.wait_ready(None).await.1, node.name());
         }
         workloads.push(Workload::named(&world, "db"));
-        a_second_attachment_is_refused(&world, "disk", spare).await;
+        assert_second_attachment_fails(&world, "disk", spare).await;
 
         let began = Timestamp::now();
         let mut processes = world.control_plane.host().running().into_iter();
-        let attacher = processes.find(|it| it.name() == "csi-attacher").unwrap();
+        let attacher = processes
+            .find(|process| process.name() == "csi-attacher")
+            .unwrap();
         attacher.freeze().unwrap();
         node.link_down().unwrap();
         wait_fence(&world, &node, Phase::Released, "AwaitingDetach").await;
@@ -222,14 +232,21 @@ pub(crate) async fn workloads(world: World) -> World {
         for workload in &workloads {
             workload.wait_ready(Some(&node)).await;
         }
-        returns(&world, &node).await;
+        wait_return_without_overlap(&world, &node).await;
         for workload in &workloads {
             workload.handover().unwrap();
             assert_eq!(workload.pods().await.unwrap().len(), 1, "an old pod stays");
         }
-        let created = world.control_plane.audit_where(|it| {
-            let request = (&*it.verb, &*it.resource, &*it.subresource, &*it.namespace);
-            it.received > began && it.code == 201 && request == ("create", "pods", "", "default")
+        let created = world.control_plane.audit_where(|request| {
+            let call = (
+                &*request.verb,
+                &*request.resource,
+                &*request.subresource,
+                &*request.namespace,
+            );
+            request.received > began
+                && request.code == 201
+                && call == ("create", "pods", "", "default")
         });
         let created = created.unwrap().len();
         assert_eq!(created, workloads.len(), "a replacement was deleted");
@@ -241,7 +258,7 @@ pub(crate) async fn workloads(world: World) -> World {
 }
 
 /// Checks the test's CSI driver: a volume that moves must have been detached first.
-async fn a_second_attachment_is_refused(world: &World, volume: &str, node: &str) {
+async fn assert_second_attachment_fails(world: &World, volume: &str, node: &str) {
     let second = json!({
         "apiVersion": "storage.k8s.io/v1",
         "kind": "VolumeAttachment",
@@ -274,10 +291,10 @@ pub(crate) async fn agents_from_the_image(world: World) -> World {
             let policy = policy(method.clone(), "Enforce", "AfterPowerOff");
             let check = world.set_policy(&policy).await;
             assert_eq!(check.healthy_devices, 2, "{check:?}");
-            let (_, node) = database(&world, None).await;
+            let (_, node) = wait_database(&world, None).await;
             node.link_down().unwrap();
-            database(&world, Some(&node)).await;
-            returns(&world, &node).await;
+            wait_database(&world, Some(&node)).await;
+            wait_return_without_overlap(&world, &node).await;
             let status = wait_fence(&world, &node, Phase::Completed, "").await;
             assert_eq!(json!(status.method), method["name"]);
         }
@@ -287,26 +304,27 @@ pub(crate) async fn agents_from_the_image(world: World) -> World {
 }
 
 /// The kubelet hangs, so the node is Unknown for another reason long before it is unreachable.
-pub(crate) async fn frozen_then_off(world: World) -> World {
+pub(crate) async fn hung_kubelet_then_power_loss(world: World) -> World {
     let bmcs = world.start_bmcs("bmc-frozen").await;
     bmcs.control_power_during(world.workers(), async {
         let policy = policy(bmcs.redfish_method(0), "Enforce", "Never");
         world.set_policy(&policy).await;
-        let (pod, node) = database(&world, None).await;
+        let (pod, node) = wait_database(&world, None).await;
         node.kubelet().freeze().unwrap();
         let ready = eventually(2 * SOON, "the node to be Unknown", async || {
-            Ok(Some(world.ready_condition(node.name()).await?).filter(|it| it.status == "Unknown"))
+            Ok(Some(world.ready_condition(node.name()).await?)
+                .filter(|ready| ready.status == "Unknown"))
         });
         let reason = ready.await.unwrap().reason.unwrap();
         assert_eq!(reason, "NodeStatusUnknown");
-        nothing_is_released(&world, &node, &pod).await;
+        assert_not_released(&world, &node, &pod).await;
 
         bmcs.switch(&node, false);
-        database(&world, Some(&node)).await;
+        wait_database(&world, Some(&node)).await;
         let status = wait_fence(&world, &node, Phase::Released, "swimlet-agent").await;
         assert_eq!(status.power_off_time, None);
         bmcs.switch(&node, true);
-        returns(&world, &node).await;
+        wait_return_without_overlap(&world, &node).await;
     })
     .await;
     world
@@ -317,7 +335,7 @@ pub(crate) async fn false_proof(world: World) -> World {
     const SHUTDOWN: &str = "node.cloudprovider.kubernetes.io/shutdown:NoSchedule";
     let bmcs = world.start_bmcs("bmc-false").await;
     bmcs.control_power_during(world.workers(), async {
-        let (pod, node) = database(&world, None).await;
+        let (pod, node) = wait_database(&world, None).await;
         let taint = async |suffix| {
             let command = format!("taint node {} {SHUTDOWN}{suffix}", node.name());
             world.kubectl(&command).await;
@@ -332,41 +350,41 @@ pub(crate) async fn false_proof(world: World) -> World {
             check
                 .problems
                 .iter()
-                .map(|it| &it.reason)
+                .map(|problem| &problem.reason)
                 .eq(["WrongMachine"]),
             "{check:?}"
         );
 
         node.link_down().unwrap();
         wait_fence(&world, &node, Phase::Pending, "no shutdown taint appeared").await;
-        nothing_is_released(&world, &node, &pod).await;
+        assert_not_released(&world, &node, &pod).await;
         taint("-").await;
         // A taint is proof only if the fencer has seen the Node without it.
-        fencer_reads(&world, &node).await;
-        nothing_is_released(&world, &node, &pod).await;
+        wait_fencer_reads_node(&world, &node).await;
+        assert_not_released(&world, &node, &pod).await;
         node.cut_power().unwrap();
         taint("").await;
         let status = wait_fence(&world, &node, Phase::Released, "").await;
         assert_eq!(status.method.as_deref(), Some("cloud"));
-        database(&world, Some(&node)).await;
+        wait_database(&world, Some(&node)).await;
         taint("-").await;
         bmcs.switch(&node, true);
-        returns(&world, &node).await;
+        wait_return_without_overlap(&world, &node).await;
     })
     .await;
     world
 }
 
 /// A machine loses all power, and its BMC with it.
-pub(crate) async fn operator(world: World) -> World {
+pub(crate) async fn operator_confirms(world: World) -> World {
     let bmcs = world.start_bmcs("bmc-operator").await;
     bmcs.control_power_during(world.workers(), async {
         world
             .set_policy(&policy(bmcs.redfish_method(0), "Enforce", "Never"))
             .await;
-        let (pod, node) = database(&world, None).await;
+        let (pod, node) = wait_database(&world, None).await;
         assert!(
-            !plugin(&world, &["fence", "--yes", node.name()]).await,
+            !plugin_succeeds(&world, &["fence", "--yes", node.name()]).await,
             "the node is Ready"
         );
         bmcs.stop_redfish();
@@ -376,17 +394,17 @@ pub(crate) async fn operator(world: World) -> World {
             status
                 .conditions
                 .iter()
-                .any(|it| it.type_ == "Stalled" && it.status == true.into())
+                .any(|condition| condition.type_ == "Stalled" && condition.status == true.into())
         );
         assert!(
-            !plugin(&world, &["fence", node.name()]).await,
+            !plugin_succeeds(&world, &["fence", node.name()]).await,
             "the command must fail without a confirmation"
         );
-        nothing_is_released(&world, &node, &pod).await;
-        assert!(plugin(&world, &["fence", "--yes", node.name()]).await);
-        database(&world, Some(&node)).await;
+        assert_not_released(&world, &node, &pod).await;
+        assert!(plugin_succeeds(&world, &["fence", "--yes", node.name()]).await);
+        wait_database(&world, Some(&node)).await;
 
-        assert!(plugin(&world, &["unfence", node.name()]).await);
+        assert!(plugin_succeeds(&world, &["unfence", node.name()]).await);
         world.wait_untainted(&node).await;
         world.kubectl(&format!("delete node {}", node.name())).await;
         let fences = Api::<NodeFence>::all(world.client.clone());
@@ -401,14 +419,14 @@ pub(crate) async fn operator(world: World) -> World {
     world
 }
 
-async fn plugin(world: &World, arguments: &[&str]) -> bool {
+async fn plugin_succeeds(world: &World, arguments: &[&str]) -> bool {
     let mut plugin = world.plugin(arguments).await;
     plugin.status().await.unwrap().success()
 }
 
 /// The API server rejects contradictory policies, and anything that the fencer has no need to do.
 pub(crate) async fn admission(world: World) -> World {
-    for (pointer, value, words) in [
+    for (pointer, value, phrase) in [
         ("/spec/mode", json!("Observe"), "needs mode Enforce"),
         ("/spec/fencing/maxFenced", json!("101%"), "percentage"),
         (
@@ -434,11 +452,11 @@ pub(crate) async fn admission(world: World) -> World {
         );
         *invalid.pointer_mut(pointer).unwrap() = value;
         let error = format!("{:#}", world.apply(&invalid).await.unwrap_err());
-        assert!(error.contains(words), "{error}");
+        assert!(error.contains(phrase), "{error}");
     }
-    database(&world, None).await;
+    wait_database(&world, None).await;
     let fencer = User::service_account(NAMESPACE, "swimlet-fencer").username();
-    for (request, words) in [
+    for (request, phrase) in [
         (
             &*format!("taint node node-4 {TAINT}=swimlet:NoSchedule"),
             "only a Node that is marked",
@@ -457,7 +475,10 @@ pub(crate) async fn admission(world: World) -> World {
             .try_kubectl(&format!("--as={fencer} {request}"))
             .await
             .unwrap_err();
-        assert!(format!("{error:#}").contains(words), "{request}: {error:#}");
+        assert!(
+            format!("{error:#}").contains(phrase),
+            "{request}: {error:#}"
+        );
     }
     let client = world
         .control_plane

@@ -31,7 +31,7 @@ pub(crate) async fn predictions(world: World) -> World {
     let victim = world.victim(0);
     workloads::create(&world).await;
     let mut misses = Vec::new();
-    let alone = impact(&world).await;
+    let alone = findings_on_victim(&world).await;
     let command = alone[SINGLE]["command"].as_str().unwrap();
     let guide = std::fs::read_to_string(repository().join("docs/operate/shorten-outage.md"));
     let (_, patch) = command.split_once(" -p ").unwrap();
@@ -40,7 +40,7 @@ pub(crate) async fn predictions(world: World) -> World {
     world.install(Release::current(), Mode::Enforce).await;
     world.wait_healthy().await;
     doctor_names_a_blocked_port(&world).await;
-    let marked = compare(&world, &mut misses, || world.cut_power(&victim)).await;
+    let marked = compare_with_power_cut(&world, &mut misses, || world.cut_power(&victim)).await;
     assert_eq!(marked[SINGLE]["swimlet"]["seconds"], 71);
     world.power_on_and_rejoin(&victim).await;
 
@@ -48,10 +48,10 @@ pub(crate) async fn predictions(world: World) -> World {
     let bmcs = world.start_bmcs("bmc").await;
     let policy = fencing::policy(&[SPARE, VICTIM], bmcs.redfish_method(0), "Enforce", "Never");
     world.set_policy(&policy).await;
-    let fenced = compare(&world, &mut misses, || bmcs.switch(&victim, false)).await;
+    let fenced = compare_with_power_cut(&world, &mut misses, || bmcs.switch(&victim, false)).await;
     let stays_down = fenced
         .iter()
-        .filter(|(_, it)| it["swimlet"]["kind"] != "timed");
+        .filter(|(_, finding)| finding["swimlet"]["kind"] != "timed");
     assert!(
         stays_down
             .map(|(name, _)| name)
@@ -62,12 +62,16 @@ pub(crate) async fn predictions(world: World) -> World {
     world.wait_healthy().await;
 
     workloads::apply_other_changes(&world).await;
-    let changed = impact(&world).await;
+    let changed = findings_on_victim(&world).await;
     for gone in [SINGLE, SERVICE, WEBHOOK] {
         assert!(!changed.contains_key(gone), "{changed:#?}");
     }
     assert_eq!(changed[LEASE]["swimlet"]["seconds"], 15);
-    assert!(changed.values().all(|it| it["swimlet"]["kind"] == "timed"));
+    assert!(
+        changed
+            .values()
+            .all(|finding| finding["swimlet"]["kind"] == "timed")
+    );
     assert!(misses.is_empty(), "{}", misses.join("\n"));
     world
 }
@@ -99,25 +103,31 @@ async fn shell(world: &World, line: &str) -> String {
 }
 
 /// Moves the workloads to the victim, and returns its findings by workload.
-async fn impact(world: &World) -> BTreeMap<String, Value> {
-    workloads::place(world).await;
+async fn findings_on_victim(world: &World) -> BTreeMap<String, Value> {
+    workloads::move_to_victim(world).await;
     let report = shell(world, &format!("kubectl swimlet impact {VICTIM} -o json")).await;
     let report: Value = serde_json::from_str(&report).unwrap();
     let findings = report["findings"].as_array().unwrap().iter();
     findings
-        .map(|it| (it["workload"].as_str().unwrap().to_owned(), it.clone()))
+        .map(|finding| {
+            (
+                finding["workload"].as_str().unwrap().to_owned(),
+                finding.clone(),
+            )
+        })
         .collect()
 }
 
 /// Compares the estimates for swimlet with a power cut, and returns the findings. Times that are off
 /// go to `misses`, so that one run shows them all.
-async fn compare(
+async fn compare_with_power_cut(
     world: &World,
     misses: &mut Vec<String>,
     cut_power: impl FnOnce(),
 ) -> BTreeMap<String, Value> {
-    let findings = impact(world).await;
-    let seconds = |(name, it): (&String, &Value)| (name.clone(), it["swimlet"]["seconds"].as_u64());
+    let findings = findings_on_victim(world).await;
+    let seconds =
+        |(name, finding): (&String, &Value)| (name.clone(), finding["swimlet"]["seconds"].as_u64());
     let mut predicted: Outages = findings.iter().map(seconds).collect();
     // That is an upper bound, which depends on the client.
     predicted.remove("Open connections").unwrap();
@@ -127,7 +137,7 @@ async fn compare(
     let (began, mut measured) = (Instant::now(), Outages::new());
     cut_power();
     while began.elapsed().as_secs() <= limit_s {
-        for (name, works) in observe(world, &leader).await {
+        for (name, works) in workload_states(world, &leader).await {
             if !works {
                 measured.entry(name).or_default();
             } else if let Some(back) = measured.get_mut(&name) {
@@ -152,20 +162,27 @@ async fn compare(
 }
 
 /// Returns whether each workload works without the victim.
-async fn observe(world: &World, old_leader: &str) -> Vec<(String, bool)> {
+async fn workload_states(world: &World, old_leader: &str) -> Vec<(String, bool)> {
     let slices = Api::<EndpointSlice>::default_namespaced(world.client.clone());
     let params = ListParams::default().labels("kubernetes.io/service-name=spread");
     let slices = slices.list(&params).await.unwrap();
-    let is_stale = slices.into_iter().flat_map(|it| it.endpoints).any(|it| {
-        it.node_name.as_deref() == Some(VICTIM) && it.conditions.unwrap().ready == Some(true)
-    });
+    let is_stale = slices
+        .into_iter()
+        .flat_map(|slice| slice.endpoints)
+        .any(|endpoint| {
+            endpoint.node_name.as_deref() == Some(VICTIM)
+                && endpoint.conditions.unwrap().ready == Some(true)
+        });
     let mut states = vec![
         (SERVICE.to_owned(), !is_stale),
         (
             LEASE.to_owned(),
             lease_holder(world).await.unwrap() != old_leader,
         ),
-        (WEBHOOK.to_owned(), workloads::admit(world).await.is_ok()),
+        (
+            WEBHOOK.to_owned(),
+            workloads::dry_run_through_webhook(world).await.is_ok(),
+        ),
     ];
     for (kind, name) in WORKLOADS {
         let ready = Workload::named(world, name)

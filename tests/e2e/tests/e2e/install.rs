@@ -14,7 +14,7 @@ use swimlet_rig::{User, consistently, eventually};
 use crate::chart;
 
 /// Longer than the eviction would take if a request wrote its bare generation.
-const BEYOND_AN_EVICTION: Duration = Duration::from_secs(6);
+const LONGER_THAN_AN_EVICTION: Duration = Duration::from_secs(6);
 
 /// A cluster in which a namespace without a label forbids the host network.
 async fn under_baseline_pod_security() -> World {
@@ -40,7 +40,7 @@ async fn under_baseline_pod_security() -> World {
 }
 
 /// A fresh installation forms its mesh under Pod Security, and although no CoreDNS pod ever runs.
-pub(crate) async fn without_dns() -> World {
+pub(crate) async fn cluster_without_dns() -> World {
     let world = under_baseline_pod_security().await;
     let nowhere = json!({"spec": {"template": {"spec": {"nodeSelector": {"no": "node"}}}}});
     world
@@ -88,12 +88,12 @@ pub(crate) async fn tainted_node(world: World) -> World {
     world.kubectl(&request).await;
     eventually(SOON, "the kubelet's echo", async || {
         let status = world.pod(Role::Agent, &node).await?.status;
-        let observed = status.and_then(|it| it.observed_generation);
+        let observed = status.and_then(|status| status.observed_generation);
         Ok((observed > pod.metadata.generation).then_some(()))
     })
     .await
     .unwrap();
-    consistently(BEYOND_AN_EVICTION, "the agent to stay", async || {
+    consistently(LONGER_THAN_AN_EVICTION, "the agent to stay", async || {
         Ok(world.pod(Role::Agent, &node).await?.uid() == pod.uid())
     })
     .await
@@ -184,22 +184,23 @@ pub(crate) async fn replaced_signing_key(mut world: World) -> World {
         .unwrap();
     world.reconnect().await;
     let admin = world.control_plane.kubeconfig(&User::Admin).await.unwrap();
-    let leader = async |words: &str| {
+    let leader = async |phrase: &str| {
         let mut doctor = tokio::process::Command::new(&Release::current().program);
         doctor.env_clear().env("KUBECONFIG", &admin);
         let output = doctor.args(["doctor", "-o", "json"]).output().await?;
-        let found: Value = serde_json::from_slice(&output.stdout)?;
-        let mut checks = found["checks"].as_array().unwrap().iter();
-        let check = checks
-            .find(|check| check["name"] == "leader" && check["reason"].to_string().contains(words));
-        ensure!(check.is_some(), "{found:#}");
+        let report: Value = serde_json::from_slice(&output.stdout)?;
+        let mut checks = report["checks"].as_array().unwrap().iter();
+        let check = checks.find(|check| {
+            check["name"] == "leader" && check["reason"].to_string().contains(phrase)
+        });
+        ensure!(check.is_some(), "{report:#}");
         Ok(check.cloned())
     };
     let rejected = async || leader("rejected the credentials").await;
     let check = eventually(2 * SOON, "the error", rejected).await.unwrap();
     eprintln!("{check:#}");
-    let (cure, _) = check["next"].as_str().unwrap().split_once('#').unwrap();
-    let restarted = world.kubectl(cure["kubectl".len()..].trim()).await;
+    let (fix, _) = check["next"].as_str().unwrap().split_once('#').unwrap();
+    let restarted = world.kubectl(fix["kubectl".len()..].trim()).await;
     assert!(restarted.contains("swimlet-agent restarted"), "{restarted}");
     let renewed = async || leader("is being renewed").await;
     eventually(3 * SOON, "a leader", renewed).await.unwrap();

@@ -16,7 +16,7 @@ use tokio::process::Command;
 use tokio::time::{Instant, sleep_until};
 
 use crate::proof;
-use crate::slow_leases::marks;
+use crate::slow_leases::all_marks;
 
 const SLOW: &str = "Switch to slow Leases";
 const OFF: &str = "Turn the Leases off";
@@ -67,7 +67,7 @@ impl Run {
         let namespace = release.prerequisite.as_ref().unwrap().display();
         let install = release.install.join(" ");
         let script = format!("kubectl apply -f '{namespace}' && helm {install}");
-        succeed(world, &script).await;
+        run_script(world, &script).await;
         // Without a pause, so that `doctor` also runs while the aggregators start.
         let passes = eventually(2 * SOON, "doctor to pass", async || {
             let checks = doctor(world).await?;
@@ -78,20 +78,20 @@ impl Run {
         });
         let passes = passes.await;
         self.record("doctor straight after helm install", passes);
-        self.advises("default Leases", "do not reduce Lease writes")
+        self.expect_advice("default Leases", "do not reduce Lease writes")
             .await;
 
         self.world.helm_upgrade(&["--set=mode=enforce"]).await;
         let rollout = format!("kubectl -n {NAMESPACE} rollout status deploy/swimlet-aggregator");
-        succeed(&self.world, &rollout).await;
+        run_script(&self.world, &rollout).await;
         self.world.wait_healthy().await;
-        self.advises("default Leases", &format!("first set {FLAG}3m"))
+        self.expect_advice("default Leases", &format!("first set {FLAG}3m"))
             .await;
     }
 
     async fn slow_leases(&mut self) {
         self.change_grace_period(SLOW, 1, Some(3)).await;
-        self.advises("default Leases", "now set nodeLeaseDurationSeconds: 200")
+        self.expect_advice("default Leases", "now set nodeLeaseDurationSeconds: 200")
             .await;
         self.change_leases(SLOW, 2, 200).await;
 
@@ -100,29 +100,30 @@ impl Run {
         self.world.nodes.extend(joined);
         self.world.wait_healthy().await;
         self.wait_leases(200).await;
-        self.advises("slow Leases", "no further step is needed")
+        self.expect_advice("slow Leases", "no further step is needed")
             .await;
-        proof::all_pass(&self.world).await;
+        proof::wait_all_passing(&self.world).await;
         self.crash().await;
     }
 
     async fn leases_off(&mut self) {
         self.change_grace_period(OFF, 1, Some(10)).await;
-        self.advises("slow Leases", "now set nodeLeaseDurationSeconds: 86400")
+        self.expect_advice("slow Leases", "now set nodeLeaseDurationSeconds: 86400")
             .await;
         self.change_leases(OFF, 2, 86_400).await;
-        self.advises("Leases off", "first set nodeLeaseDurationSeconds: 200")
+        self.expect_advice("Leases off", "first set nodeLeaseDurationSeconds: 200")
             .await;
     }
 
     /// The settings survive an upgrade, and `doctor` warns beforehand if they would not.
     async fn upgrade(&mut self) {
         let flap = "healthy nodes would flap";
-        self.warns_without("kubeadm-config", "node-monitor-grace-period", flap)
+        self.expect_warning_without("kubeadm-config", "node-monitor-grace-period", flap)
             .await;
-        self.warns_without("kubelet-config", "nodeLeaseDurationSeconds", "would")
+        self.expect_warning_without("kubelet-config", "nodeLeaseDurationSeconds", "would")
             .await;
-        self.reports("kubeadm", "fine", &["an upgrade keeps"]).await;
+        self.expect_finding("kubeadm", "fine", &["an upgrade keeps"])
+            .await;
 
         // Otherwise a kubelet's own file would keep the setting, even if the upgrade did not write it.
         let forget = "sed -i /nodeLeaseDurationSeconds/d /var/lib/kubelet/config.yaml";
@@ -137,40 +138,43 @@ impl Run {
             wait_kubelet_restarted(&self.world, node.name(), upgraded).await;
         }
         self.wait_leases(86_400).await;
-        assert_eq!(flag(&self.world).await.unwrap().as_deref(), Some("10m"));
+        assert_eq!(
+            grace_period_flag(&self.world).await.unwrap().as_deref(),
+            Some("10m")
+        );
         self.record("kubeadm upgrade", Ok(()));
-        self.advises("Leases off", "first set nodeLeaseDurationSeconds: 200")
+        self.expect_advice("Leases off", "first set nodeLeaseDurationSeconds: 200")
             .await;
         self.world.wait_healthy().await;
-        proof::all_pass(&self.world).await;
+        proof::wait_all_passing(&self.world).await;
         self.crash().await;
     }
 
     async fn back_to_slow_leases(&mut self) {
         self.change_leases(BACK_TO_SLOW, 1, 200).await;
-        self.advises("slow Leases", &format!("now set {FLAG}3m"))
+        self.expect_advice("slow Leases", &format!("now set {FLAG}3m"))
             .await;
         self.change_grace_period(BACK_TO_SLOW, 2, Some(3)).await;
-        self.advises("slow Leases", "first set nodeLeaseDurationSeconds: 40")
+        self.expect_advice("slow Leases", "first set nodeLeaseDurationSeconds: 40")
             .await;
-        proof::all_pass(&self.world).await;
+        proof::wait_all_passing(&self.world).await;
         self.crash().await;
     }
 
     async fn restore_and_uninstall(&mut self) {
         self.change_leases(RESTORE, 1, 40).await;
-        self.advises("default Leases", "remove --node-monitor-grace-period")
+        self.expect_advice("default Leases", "remove --node-monitor-grace-period")
             .await;
         self.change_grace_period(RESTORE, 2, None).await;
         // The new controller manager first waits for its predecessor's Lease of 15 s.
         let would_have_marked = Instant::now() + DEFAULT_GRACE_PERIOD + SOON / 2;
-        self.advises("default Leases", &format!("first set {FLAG}3m"))
+        self.expect_advice("default Leases", &format!("first set {FLAG}3m"))
             .await;
         self.crash().await;
         self.world.assert_no_member_crashed().await;
 
         let uninstall = format!("helm uninstall swimlet --namespace {NAMESPACE}");
-        let stderr = succeed(&self.world, &uninstall).await.stderr;
+        let stderr = run_script(&self.world, &uninstall).await.stderr;
         let stderr = String::from_utf8_lossy(&stderr);
         let warning = "If node Leases are slow or off, restore them";
         let warned = stderr.contains(warning).then_some(());
@@ -180,7 +184,7 @@ impl Run {
 
     /// Every mark was of a node without power.
     fn finish(self) -> World {
-        let mut marks = marks(&self.world);
+        let mut marks = all_marks(&self.world);
         for (node, away) in &self.crashes {
             let before = marks.len();
             marks.retain(|mark| mark.name != *node || !away.contains(&mark.received));
@@ -196,7 +200,7 @@ impl Run {
         let world = &self.world;
         let wanted = minutes.map(|minutes| format!("{minutes}m"));
         let follows = async {
-            let restarted = async || Ok((flag(world).await? == wanted).then_some(()));
+            let restarted = async || Ok((grace_period_flag(world).await? == wanted).then_some(()));
             eventually(3 * SOON, "the pod to have the flag", restarted).await?;
             let since = Instant::now();
             let period = minutes.map_or(DEFAULT_GRACE_PERIOD, Duration::from_mins);
@@ -209,13 +213,13 @@ impl Run {
             .await
         };
         let script = guide_step(section, step);
-        let (_, follows) = tokio::join!(succeed(world, &script), follows);
-        assert_eq!(flag(world).await.unwrap(), wanted);
+        let (_, follows) = tokio::join!(run_script(world, &script), follows);
+        assert_eq!(grace_period_flag(world).await.unwrap(), wanted);
         self.record(&format!("{section}, step {step}"), follows);
     }
 
     async fn change_leases(&mut self, section: &str, step: usize, seconds: u64) {
-        succeed(&self.world, &guide_step(section, step)).await;
+        run_script(&self.world, &guide_step(section, step)).await;
         self.wait_leases(seconds).await;
         self.record(&format!("{section}, step {step}"), Ok(()));
     }
@@ -249,24 +253,24 @@ impl Run {
     }
 
     /// Renames `setting` in one of kubeadm's ConfigMaps while `doctor` runs.
-    async fn warns_without(&mut self, map: &str, setting: &str, consequence: &str) {
+    async fn expect_warning_without(&mut self, map: &str, setting: &str, consequence: &str) {
         let rename = |from: &str, to: &str| {
             format!(
                 "kubectl -n kube-system get cm {map} -o json | sed s/{from}/{to}/ | kubectl replace -f -"
             )
         };
-        succeed(&self.world, &rename(setting, "another-setting")).await;
-        self.reports("kubeadm", "odd", &["an upgrade would", map, consequence])
+        run_script(&self.world, &rename(setting, "another-setting")).await;
+        self.expect_finding("kubeadm", "odd", &["an upgrade would", map, consequence])
             .await;
-        succeed(&self.world, &rename("another-setting", setting)).await;
+        run_script(&self.world, &rename("another-setting", setting)).await;
     }
 
-    async fn advises(&mut self, stage: &str, next: &str) {
-        self.reports("regime", "fine", &[stage, next]).await;
+    async fn expect_advice(&mut self, stage: &str, next: &str) {
+        self.expect_finding("regime", "fine", &[stage, next]).await;
     }
 
     /// Waits until one check of `doctor` has this health and these phrases, and none has failed.
-    async fn reports(&mut self, name: &str, health: &str, phrases: &[&str]) {
+    async fn expect_finding(&mut self, name: &str, health: &str, phrases: &[&str]) {
         // After several kubelet restarts, `doctor` warns of frequent status reports for over a minute.
         let found = eventually(2 * SOON, "doctor", async || {
             let checks = doctor(&self.world).await?;
@@ -312,7 +316,7 @@ async fn shell(world: &World, script: &str) -> Result<Output> {
     Ok(bash.current_dir(repository()).output().await?)
 }
 
-async fn succeed(world: &World, script: &str) -> Output {
+async fn run_script(world: &World, script: &str) -> Output {
     world
         .control_plane
         .write_ssh(&kubectl_folder(world))
@@ -342,7 +346,7 @@ fn expect_check(checks: &[Value], name: &str, health: &str, phrases: &[&str]) ->
 }
 
 /// The grace period in the controller manager's pod.
-async fn flag(world: &World) -> Result<Option<String>> {
+async fn grace_period_flag(world: &World) -> Result<Option<String>> {
     let pods = Api::<Pod>::namespaced(world.client.clone(), "kube-system");
     let pod = pods.get("kube-controller-manager-node-1").await?;
     let containers = pod.spec.into_iter().flat_map(|spec| spec.containers);

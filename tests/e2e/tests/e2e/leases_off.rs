@@ -17,7 +17,7 @@ pub(crate) async fn cluster() -> World {
 /// Returns once every node's proof check passes.
 pub(crate) async fn cluster_of(nodes: usize) -> World {
     let world = World::start(setup(nodes), Mode::Enforce).await;
-    crate::proof::all_pass(&world).await;
+    crate::proof::wait_all_passing(&world).await;
     world
 }
 
@@ -37,21 +37,21 @@ pub(crate) async fn steady_state(world: World) -> World {
 /// Scenario 37.
 pub(crate) async fn node_loses_its_peers(world: World) -> World {
     /// Longer than a missing second echo takes to mark the node.
-    const CUT_OFF: Duration = Duration::from_secs(25);
-    survives_isolation(&world, &[world.victim(0)], CUT_OFF).await;
+    const ISOLATED_FOR: Duration = Duration::from_secs(25);
+    assert_not_marked_while_isolated(&world, &[world.victim(0)], ISOLATED_FOR).await;
     world
 }
 
 /// Scenario 17, along a zone's border.
 pub(crate) async fn zone_loses_its_peers(world: World) -> World {
     /// Longer than a circuit breaker delays marking a node that sends no echo.
-    const CUT_OFF: Duration = Duration::from_secs(30);
-    survives_isolation(&world, &last_zone(&world), CUT_OFF).await;
+    const ISOLATED_FOR: Duration = Duration::from_secs(30);
+    assert_not_marked_while_isolated(&world, &last_zone(&world), ISOLATED_FOR).await;
     world
 }
 
 /// Cuts `nodes` off from all other nodes. Their kubelets must be asked, and no node marked.
-async fn survives_isolation(world: &World, nodes: &[Node], duration: Duration) {
+async fn assert_not_marked_while_isolated(world: &World, nodes: &[Node], duration: Duration) {
     let marks = MarkCounter::start(world);
     let mut asked_before = Vec::new();
     for node in nodes {
@@ -106,7 +106,7 @@ pub(crate) async fn zone_loses_power(world: World) -> World {
 /// No Ready condition changes for `SWIMLET_SOAK_MINUTES`, which by default is three grace periods.
 pub(crate) async fn soak(world: World) -> World {
     const CHECK_EVERY: Duration = Duration::from_secs(30);
-    let duration = Duration::from_mins(setting("SWIMLET_SOAK_MINUTES", 30));
+    let duration = Duration::from_mins(number_from_env("SWIMLET_SOAK_MINUTES", 30));
     let conditions = async || {
         let mut conditions = Vec::new();
         for node in &world.nodes {
@@ -147,13 +147,13 @@ fn liveness_writes(world: &World) -> [usize; 3] {
     let count = |wanted: fn(&AuditEvent) -> bool| {
         let events = world
             .control_plane
-            .audit_where(|it| swimlet_e2e::is_write(it) && wanted(it));
+            .audit_where(|request| swimlet_e2e::is_write(request) && wanted(request));
         events.unwrap().len()
     };
     [
-        count(|it| it.resource == "leases" && it.namespace == "kube-node-lease"),
+        count(|write| write.resource == "leases" && write.namespace == "kube-node-lease"),
         world.heartbeat_requests().len() + world.node_requests().len(),
-        count(|it| it.resource == "nodes" && it.user.starts_with("system:node:")),
+        count(|write| write.resource == "nodes" && write.user.starts_with("system:node:")),
     ]
 }
 
@@ -162,6 +162,6 @@ fn last_zone(world: &World) -> [Node; 2] {
     [world.nodes[2].clone(), world.nodes[5].clone()]
 }
 
-pub(crate) fn setting(variable: &str, default: u64) -> u64 {
+pub(crate) fn number_from_env(variable: &str, default: u64) -> u64 {
     std::env::var(variable).map_or(default, |text| text.parse().expect("a whole number"))
 }

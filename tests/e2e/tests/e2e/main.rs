@@ -9,37 +9,36 @@
 )]
 
 mod addresses;
-mod ask;
 mod chart;
 mod connections;
 mod control_plane;
+mod crashes;
 mod databases;
-mod deaths;
+mod diagnostics;
 mod drill;
 mod echo;
-mod faults;
 mod fencing;
-mod first_minutes;
+mod healthy_nodes;
 mod image;
 mod impact;
 mod install;
 mod kubeadm;
+mod kubernetes_parity;
+mod lease_settings;
 mod leases_off;
-mod like_kubernetes;
 mod mark_delay;
 mod node_requests;
 mod observe;
 mod outages;
-mod overdue;
+mod overdue_heartbeats;
 mod partitions;
-mod pending;
+mod pause;
+mod plugin;
 mod pod_network;
 mod policies;
 mod proof;
-mod quiet;
-mod regimes;
 mod repair;
-mod revoked;
+mod revocation;
 mod rollbacks;
 mod slow_etcd;
 mod slow_leases;
@@ -73,20 +72,20 @@ macro_rules! stages {
 const STAGES: &[Stage] = stages! {
     // `.ci/run` runs these.
     fencing::cluster() => {
-        "fencing_a_running_node_is_released_only_once_it_is_off": fencing::cut_off,
+        "fencing_a_running_node_is_released_only_once_it_is_off": fencing::cable_out_with_faulty_bmc,
         "fencing_is_confined_by_validation_and_admission": fencing::admission,
     }
     World::start(Setup::new(5, 1), Mode::Observe) => {
-        "observe_mode_reports_a_crash_and_marks_nothing": observe::death,
+        "observe_mode_reports_a_crash_and_marks_nothing": observe::worker_crashes,
         "observe_drill_measures_kubernetes_beside_swimlet": drill::observe_mode,
-        "policies_set_the_mode_of_a_pool_and_observe_wins_an_overlap": policies::pools,
+        "policies_set_the_mode_of_a_pool_and_observe_wins_an_overlap": policies::overlapping_pools,
     }
     enforcing(6, 1) => {
-        "steady_state_has_no_writes_to_nodes_or_pods": quiet::steady_state,
-        "members_run_without_privileges": quiet::unprivileged,
-        "a_crashed_node_is_marked_and_its_pods_leave_their_service": deaths::death,
-        "the_plugin_explains_why_a_node_was_marked": ask::a_person_asks,
-        "a_follower_takes_over_and_marks_the_leaders_node": deaths::leaders_node_fails,
+        "steady_state_has_no_writes_to_nodes_or_pods": healthy_nodes::steady_state,
+        "members_run_without_privileges": healthy_nodes::unprivileged,
+        "a_crashed_node_is_marked_and_its_pods_leave_their_service": crashes::worker_crashes,
+        "the_plugin_explains_why_a_node_was_marked": plugin::explains_a_mark,
+        "a_follower_takes_over_and_marks_the_leaders_node": crashes::leaders_node_crashes,
     }
     pod_network::cluster() => {
         "pod_network_that_never_worked_is_found": pod_network::never_worked,
@@ -95,12 +94,12 @@ const STAGES: &[Stage] = stages! {
     leases_off::cluster() => {
         "leases_off_no_pod_is_patched_in_steady_state": leases_off::steady_state,
         "leases_off_a_node_that_loses_its_peers_is_not_marked": leases_off::node_loses_its_peers,
-        "leases_off_a_node_answers_through_its_status_while_pod_updates_are_denied": node_requests::kubelet_answers,
+        "leases_off_a_node_answers_through_its_status_while_pod_updates_are_denied": node_requests::kubelet_answers_through_its_node,
         "leases_off_a_kubelet_that_loses_the_api_server_is_marked": proof::kubelet_loses_the_api_server,
         "leases_off_a_zone_that_loses_power_is_marked": leases_off::zone_loses_power,
     }
-    first_minutes::cluster() => {
-        "diagnostics_work_after_an_early_doctor_and_behind_a_firewall": first_minutes::firewall,
+    diagnostics::cluster() => {
+        "diagnostics_work_after_an_early_doctor_and_behind_a_firewall": diagnostics::firewall,
     }
     mark_delay::cluster() => {
         "mark_delay_a_brief_outage_removes_the_endpoint_and_changes_no_node": mark_delay::cable_out,
@@ -118,7 +117,7 @@ const STAGES: &[Stage] = stages! {
         "full_impact_predicts_each_outage": impact::predictions,
     }
     echo::cluster_with_cleaner(Setup::new(5, 0)) => {
-        "full_week_of_maintenance_does_no_harm_and_a_crash_still_fails_over": week::ordinary,
+        "full_week_of_maintenance_does_no_harm_and_a_crash_still_fails_over": week::maintenance_then_crash,
     }
     rollbacks::cluster() => {
         "full_rollback_of_etcd_is_reported_and_the_runbook_fixes_it": rollbacks::etcd_restored,
@@ -127,81 +126,81 @@ const STAGES: &[Stage] = stages! {
 
     // The part `leases`.
     proof::cluster() => {
-        "full_leases_off_a_kubelet_with_another_host_name_is_reported_and_not_marked": overdue::changed_host_name,
+        "full_leases_off_a_kubelet_with_another_host_name_is_reported_and_not_marked": overdue_heartbeats::changed_host_name,
         "full_leases_off_a_saturated_priority_level_marks_nothing": proof::priority_level_is_saturated,
         "full_leases_off_a_deleted_service_account_marks_nothing": proof::service_account_is_deleted,
     }
     proof::cluster() => {
         "full_leases_off_a_crash_in_a_stuck_rollout_is_marked_within_60_s": node_requests::crash_in_a_stuck_rollout,
-        "full_leases_off_a_failed_kubelet_is_marked_during_a_rollout": proof::roll_out_meets_a_failed_kubelet,
+        "full_leases_off_a_failed_kubelet_is_marked_during_a_rollout": proof::kubelet_fails_during_a_rollout,
         "full_leases_off_an_agent_restart_behind_a_slow_pull_marks_nothing": node_requests::restart_behind_a_slow_pull,
         "full_leases_off_a_slow_agent_start_after_a_reboot_marks_nothing": proof::slow_start_after_a_reboot,
     }
-    like_kubernetes::cluster(6) => {
-        "full_leases_off_a_crash_with_restored_agent_pods_is_marked_within_15_s": like_kubernetes::crash_with_restored_agent_pods,
+    kubernetes_parity::cluster(6) => {
+        "full_leases_off_a_crash_with_restored_agent_pods_is_marked_within_15_s": kubernetes_parity::crash_with_restored_agent_pods,
         "full_leases_off_a_node_that_shuts_down_is_marked": leases_off::shutdown,
         "full_leases_off_a_zone_that_loses_its_peers_is_not_marked": leases_off::zone_loses_its_peers,
-        "full_leases_off_a_throttled_kubelet_is_not_marked": like_kubernetes::kubelet_is_throttled,
-        "full_leases_off_three_nodes_of_six_without_a_runtime_are_marked": like_kubernetes::three_nodes_lose_their_runtime,
+        "full_leases_off_a_throttled_kubelet_is_not_marked": kubernetes_parity::kubelet_is_throttled,
+        "full_leases_off_three_nodes_of_six_without_a_runtime_are_marked": kubernetes_parity::three_nodes_lose_their_runtime,
     }
     slow_leases::cluster() => {
         "full_slow_leases_survive_a_restart_a_join_an_election_and_rejected_renewals": slow_leases::disruptions,
     }
     World::without_swimlet(leases_off::setup(8)) => {
-        "full_leases_off_three_crashes_are_marked_while_etcd_is_slow": slow_etcd::three_nodes_die,
+        "full_leases_off_three_crashes_are_marked_while_etcd_is_slow": slow_etcd::three_nodes_crash,
     }
-    regimes::with_slow_leases() => {
-        "full_slow_leases_a_crash_a_dead_kubelet_and_a_node_without_an_agent_are_marked": regimes::relaxed,
+    lease_settings::with_slow_leases() => {
+        "full_slow_leases_a_crash_a_dead_kubelet_and_a_node_without_an_agent_are_marked": lease_settings::failures_are_marked,
     }
-    like_kubernetes::cluster(8) => {
-        "full_leases_off_three_hung_hosts_of_eight_are_marked": like_kubernetes::three_hosts_hang,
+    kubernetes_parity::cluster(8) => {
+        "full_leases_off_three_hung_hosts_of_eight_are_marked": kubernetes_parity::three_hosts_hang,
     }
-    regimes::with_unsafe_leases() => {
-        "full_slow_leases_under_a_short_grace_period_are_reported": regimes::unsafe_leases,
+    lease_settings::with_unsafe_leases() => {
+        "full_slow_leases_under_a_short_grace_period_are_reported": lease_settings::unsafe_leases_are_reported,
     }
 
     // The part `outages`.
     outages::cluster() => {
-        "full_partition_of_most_agents_trips_the_quorum_breaker_and_marks_nothing": partitions::firewall,
-        "full_partition_a_leader_in_the_minority_steps_down_and_marks_nothing": partitions::split,
-        "full_partition_a_node_that_still_reaches_the_api_server_is_not_marked": faults::cut_off_from_peers,
-        "full_restart_or_crash_of_an_agent_marks_nothing": quiet::agent_restart,
-        "full_restart_of_agent_and_kubelet_marks_nothing": quiet::both_restart,
+        "full_partition_of_most_agents_trips_the_quorum_breaker_and_marks_nothing": partitions::mesh_port_blocked,
+        "full_partition_a_leader_in_the_minority_steps_down_and_marks_nothing": partitions::leader_in_minority,
+        "full_partition_a_node_that_still_reaches_the_api_server_is_not_marked": partitions::node_loses_its_peers,
+        "full_restart_or_crash_of_an_agent_marks_nothing": healthy_nodes::agent_restart,
+        "full_restart_of_agent_and_kubelet_marks_nothing": healthy_nodes::agent_and_kubelet_restart,
         "full_addresses_a_node_whose_firewall_rejects_everything_is_not_marked": addresses::rejecting_firewall,
         "full_addresses_a_node_with_only_an_external_ip_is_marked": addresses::external_ip_only,
         "full_addresses_a_dead_node_whose_address_floats_to_another_host_is_marked": addresses::floating_address,
-        "full_outage_of_the_api_server_marks_only_the_node_that_crashed_in_it": outages::api_server_away,
+        "full_outage_of_the_api_server_marks_only_the_node_that_crashed_in_it": outages::crash_with_api_server_down,
         "full_outage_of_etcd_marks_nothing": outages::etcd_frozen,
         "full_restart_of_the_controller_manager_causes_no_second_mark": outages::controller_manager_restarted,
         "full_outage_a_leader_without_the_api_server_is_replaced": outages::leader_without_api_server,
-        "full_revocation_disconnects_an_agent_until_its_node_is_created_again": revoked::node_deleted_and_made_again,
+        "full_revocation_disconnects_an_agent_until_its_node_is_created_again": revocation::node_deleted_and_recreated,
     }
     enforcing(6, 1) => {
-        "full_pause_pending_pods_are_marked_by_the_operator_or_after_the_pause": pending::paused,
+        "full_pause_pending_pods_are_marked_by_the_operator_or_after_the_pause": pause::pending_pods,
         "full_webhook_slow_a_control_plane_node_without_peers_is_not_marked": webhooks::slow_and_control_plane_node_loses_peers,
         "full_webhook_down_a_worker_without_peers_is_not_marked_until_it_crashes": webhooks::down_and_worker_loses_peers,
-        "full_repair_cuts_no_power_if_all_workers_fail_at_once": repair::all_at_once,
+        "full_repair_cuts_no_power_if_all_workers_fail_at_once": repair::all_kubelets_die,
     }
-    outages::three_servers() => {
-        "full_outage_a_crash_is_marked_within_8_s_of_the_return_of_etcd": |world| outages::mark_follows_the_return(world, outages::Away::Etcd),
-        "full_outage_a_crash_is_marked_within_8_s_of_the_return_of_the_api_servers": |world| outages::mark_follows_the_return(world, outages::Away::ApiServers),
+    outages::cluster_of_three_servers() => {
+        "full_outage_a_crash_is_marked_within_8_s_of_the_return_of_etcd": |world| outages::crash_with_control_plane_outage(world, outages::Outage::Etcd),
+        "full_outage_a_crash_is_marked_within_8_s_of_the_return_of_the_api_servers": |world| outages::crash_with_control_plane_outage(world, outages::Outage::ApiServers),
     }
     control_plane::with_a_long_controller_lease() => {
         "full_outage_of_a_control_plane_node_empties_no_service": control_plane::brief_unplug,
     }
     World::start(Setup::new(5, 1), Mode::Observe) => {
-        "full_observe_mode_distinguishes_a_live_node_from_a_brief_outage": observe::false_positives,
+        "full_observe_mode_distinguishes_a_live_node_from_a_brief_outage": observe::live_node_and_brief_outage,
     }
 
     // The part `fencing`.
     fencing::cluster() => {
         "full_fencing_a_crashed_node_is_released_and_returns": fencing::crash,
-        "full_fencing_a_frozen_node_that_kubernetes_marked_is_released_once_it_is_off": fencing::frozen_then_off,
-        "full_fencing_moves_a_volume_a_deployment_and_a_job": fencing::workloads,
+        "full_fencing_a_frozen_node_that_kubernetes_marked_is_released_once_it_is_off": fencing::hung_kubelet_then_power_loss,
+        "full_fencing_moves_a_volume_a_deployment_and_a_job": fencing::workloads_move,
         "full_fencing_ignores_a_wrong_device_and_an_old_shutdown_taint": fencing::false_proof,
         "full_repair_a_node_with_a_dead_kubelet_is_power_cycled": repair::dead_kubelet,
-        "full_repair_a_crashed_node_is_deleted_once": repair::deletion,
-        "full_fencing_waits_for_an_operator_if_the_bmc_is_down": fencing::operator,
+        "full_repair_a_crashed_node_is_deleted_once": repair::released_node_is_deleted,
+        "full_fencing_waits_for_an_operator_if_the_bmc_is_down": fencing::operator_confirms,
     }
     databases::proven_off::cluster() => {
         "full_fencing_keeps_a_node_mark_delay_while_the_power_is_on": databases::proven_off::device_reports_on,
@@ -216,7 +215,7 @@ const STAGES: &[Stage] = stages! {
         "full_connections_of_outside_clients_recover_through_conntrack": closed::node_port,
         "full_connections_are_closed_within_2_s_of_the_mark": closed::timed_crashes,
         "full_connections_to_a_force_deleted_pod_are_closed_and_accepted_ones_stay": closed::pod_deleted,
-        "full_connections_are_closed_by_order_of_the_next_leader": closed::new_leader,
+        "full_connections_are_closed_by_order_of_the_next_leader": closed::leader_changes,
         "full_connections_stay_when_a_live_pod_takes_the_address": kept::reused_address,
         "full_connections_stay_when_a_kubelet_dies": kept::dead_kubelet,
         "full_connections_are_closed_although_the_node_is_deleted": closed::node_deleted,
@@ -224,7 +223,7 @@ const STAGES: &[Stage] = stages! {
     databases::cluster() => {
         "full_databases_wait_and_keep_their_connections_in_a_brief_outage": databases::unplugged,
         "full_databases_wait_at_most_45_s_and_delay_no_other_node": databases::power_losses,
-        "full_databases_wait_for_kubernetes_if_swimlet_stops": databases::swimlet_stops,
+        "full_databases_wait_for_kubernetes_if_swimlet_stops": databases::all_aggregators_crash,
     }
     drill::cluster() => {
         "full_drill_agrees_within_1_5_s_for_a_worker": drill::worker,
@@ -239,21 +238,21 @@ const STAGES: &[Stage] = stages! {
 
     // The part `timings`.
     control_plane::with_cleaner() => {
-        "full_timing_control_plane_losses_requests_recover_in_9_s_and_watches_in_11_s": control_plane::watches_recover,
+        "full_timing_control_plane_losses_requests_recover_in_9_s_and_watches_in_11_s": control_plane::repeated_losses,
     }
     without_bmc::cluster() => {
-        "full_without_bmc_the_guides_recipes_are_valid": without_bmc::validation,
+        "full_without_bmc_the_guides_recipes_are_valid": without_bmc::recipes_are_valid,
         "full_without_bmc_proxmox_or_a_plug_moves_a_pod_within_10_s": without_bmc::crashes,
     }
     enforcing(6, 3) => {
-        "full_timing_pods_leave_their_service_within_6_5_s_of_a_power_loss": deaths::seen_by_a_client,
+        "full_timing_pods_leave_their_service_within_6_5_s_of_a_power_loss": crashes::timed_power_losses,
     }
 
     // The part `vm`.
     virtual_machine::cluster(Leases::Off) => {
         "full_vm_the_connection_cleaner_works_under_apparmor": virtual_machine::connection_cleaner,
         "full_vm_a_poweroff_is_marked_within_10_s": virtual_machine::poweroff,
-        "full_vm_a_power_loss_during_a_shutdown_is_marked_within_10_s": virtual_machine::shutdown_cut_short,
+        "full_vm_a_power_loss_during_a_shutdown_is_marked_within_10_s": virtual_machine::power_loss_during_shutdown,
         "full_vm_a_host_out_of_memory_is_marked_and_explained": virtual_machine::out_of_memory,
     }
     virtual_machine::cluster(Leases::Default) => {
@@ -267,17 +266,17 @@ const STAGES: &[Stage] = stages! {
         "full_pod_network_without_forwarding_sets_the_condition": pod_network::forwarding_off,
         "full_pod_network_with_a_missing_route_names_the_pair": pod_network::missing_route,
         "full_pod_network_with_an_mtu_black_hole_names_the_node": pod_network::mtu_black_hole,
-        "full_pod_network_has_no_finding_for_a_rollout_or_a_dead_host": pod_network::no_finding,
+        "full_pod_network_has_no_finding_for_a_rollout_or_a_dead_host": pod_network::rollout_and_dead_host,
     }
-    install::without_dns() => {
+    install::cluster_without_dns() => {
         "full_install_a_request_on_a_tainted_node_is_echoed_and_evicts_nothing": install::tainted_node,
         "full_install_force_replace_keeps_the_ca": install::force_replace,
         "full_install_without_dns_a_crash_is_marked": install::crash,
         "full_diagnostics_fix_a_replaced_signing_key": install::replaced_signing_key,
     }
-    first_minutes::cluster() => {
-        "full_diagnostics_name_and_fix_a_webhook_that_blocks_marks": first_minutes::mutating_webhook,
-        "full_diagnostics_fix_a_missing_binding_and_replaced_service_accounts": first_minutes::accounts,
+    diagnostics::cluster() => {
+        "full_diagnostics_name_and_fix_a_webhook_that_blocks_marks": diagnostics::mutating_webhook,
+        "full_diagnostics_fix_a_missing_binding_and_replaced_service_accounts": diagnostics::missing_binding_and_accounts,
     }
     chart::cluster() => {
         "full_chart_other_ports_and_tolerations_work": chart::other_ports_and_tolerations,
@@ -291,8 +290,8 @@ const STAGES: &[Stage] = stages! {
 
     // `.ci/compat` runs these with other Kubernetes releases.
     fencing::cluster() => {
-        "full_compat_a_crashed_node_is_marked": deaths::death,
-        "full_compat_a_node_that_loses_its_peers_is_not_marked": faults::cut_off_from_peers,
+        "full_compat_a_crashed_node_is_marked": crashes::worker_crashes,
+        "full_compat_a_node_that_loses_its_peers_is_not_marked": partitions::node_loses_its_peers,
         "full_compat_a_crashed_node_is_fenced": fencing::crash,
         "full_compat_the_fencer_is_confined": fencing::admission,
     }

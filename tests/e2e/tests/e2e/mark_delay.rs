@@ -28,7 +28,7 @@ pub(crate) async fn cluster() -> World {
 /// A cable is out for 20 s. The pod leaves its Service and returns, and the Node never changes.
 pub(crate) async fn cable_out(world: World) -> World {
     let node = world.victim(0);
-    outage(&world, &node, Duration::from_secs(20)).await;
+    unplug_for(&world, &node, Duration::from_secs(20)).await;
     let event = world
         .wait_event("Node", node.name(), "NodeMarkDelayed")
         .await;
@@ -41,7 +41,7 @@ pub(crate) async fn cable_out(world: World) -> World {
 }
 
 /// Pulls a node's cable, and checks that its Node stays unchanged until after the delay.
-async fn outage(world: &World, node: &Node, lasts: Duration) {
+async fn unplug_for(world: &World, node: &Node, lasts: Duration) {
     let (name, marks) = (node.name(), MarkCounter::start(world));
     let transition = world
         .ready_condition(name)
@@ -84,7 +84,7 @@ async fn outage(world: &World, node: &Node, lasts: Duration) {
 async fn wait_for_echo(world: &World, node: &Node, generation: Option<i64>) {
     let has_echoed = async || {
         let pod = world.pod(Role::Agent, node).await?;
-        let observed = pod.status.and_then(|it| it.observed_generation);
+        let observed = pod.status.and_then(|status| status.observed_generation);
         Ok((observed > generation).then_some(()))
     };
     eventually(SOON, "an echo", has_echoed).await.unwrap();

@@ -10,16 +10,16 @@ use swimlet_protocol::Role;
 use swimlet_rig::{Node, Signal, eventually};
 use tokio::time::Instant;
 
-use crate::pending::swimlet;
+use crate::plugin::run_as_admin;
 use crate::proof::{self, time_to_mark};
 
 const MARKED_WITHIN: Duration = Duration::from_secs(60);
 const MISSING_IMAGE: &str = "localhost:1/swimlet:no-such-tag";
 /// Without heartbeat requests through Nodes, a live node was marked after 87 s.
-const BEYOND_A_FALSE_MARK: Duration = Duration::from_secs(100);
+const LONGER_THAN_A_FALSE_POSITIVE: Duration = Duration::from_secs(100);
 
 /// A node loses its peers. The admission policy lets the request pass, and a real kubelet resets it.
-pub(crate) async fn kubelet_answers(world: World) -> World {
+pub(crate) async fn kubelet_answers_through_its_node(world: World) -> World {
     let (marks, node) = (MarkCounter::start(&world), world.victim(0));
     let heartbeat = async || {
         world
@@ -35,7 +35,7 @@ pub(crate) async fn kubelet_answers(world: World) -> World {
             SOON,
             "a request through the Node, and its reset",
             async || {
-                let is_asked = requests_through(&world, &node) > 0;
+                let is_asked = requests_through_node(&world, &node) > 0;
                 let info = world.node(node.name()).await?.status.unwrap().node_info;
                 Ok(
                     (is_asked && !info.unwrap().kube_proxy_version.ends_with("swimlet"))
@@ -74,12 +74,12 @@ pub(crate) async fn crash_in_a_stuck_rollout(world: World) -> World {
         .await;
     assert_eq!(world.node_requests().len(), requests, "in a stuck rollout");
     let marked = crash_until_marked(&world, &node, "it lost power in a stuck rollout");
-    let (took, ()) = tokio::join!(marked, is_reported_before_its_mark(&world, &node));
+    let (took, ()) = tokio::join!(marked, assert_reported_before_mark(&world, &node));
     assert!(took <= MARKED_WITHIN, "{took:?}");
     set_agent_image(&world, &Release::current().image).await;
     replace_agent(&world, &node).await;
     world.power_on_and_rejoin(&node).await;
-    proof::all_pass(&world).await;
+    proof::wait_all_passing(&world).await;
     marks.assert_at_most(&world, &[(node.name(), 1)]);
     world
 }
@@ -101,11 +101,11 @@ pub(crate) async fn restart_behind_a_slow_pull(world: World) -> World {
     });
     let pull = pull.await.unwrap();
     remove_agent_image(&node);
-    let requests = requests_through(&world, &node);
+    let requests = requests_through_node(&world, &node);
     world.signal(Role::Agent, &node, Signal::KILL);
 
     marks
-        .assert_at_most_for(&world, BEYOND_A_FALSE_MARK, &[])
+        .assert_at_most_for(&world, LONGER_THAN_A_FALSE_POSITIVE, &[])
         .await;
     let status = world.pod(Role::Agent, &node).await.unwrap().status.unwrap();
     let state = status.container_statuses.unwrap().remove(0).state.unwrap();
@@ -113,7 +113,7 @@ pub(crate) async fn restart_behind_a_slow_pull(world: World) -> World {
         state.terminated.is_some(),
         "the restart was not blocked: {state:?}"
     );
-    assert_eq!(requests_through(&world, &node), requests);
+    assert_eq!(requests_through_node(&world, &node), requests);
 
     world
         .control_plane
@@ -124,33 +124,33 @@ pub(crate) async fn restart_behind_a_slow_pull(world: World) -> World {
     drop((pull, registry));
     world.kubectl("delete pod big --wait=false").await;
     world.wait_healthy().await;
-    proof::all_pass(&world).await;
+    proof::wait_all_passing(&world).await;
     marks.assert_at_most(&world, &[]);
     world
 }
 
 async fn crash_until_marked(world: &World, node: &Node, after: &str) -> Duration {
-    let (requests, began) = (requests_through(world, node), Instant::now());
+    let (requests, began) = (requests_through_node(world, node), Instant::now());
     world.cut_power(node);
     let (_, took) = time_to_mark(world, node, began, after).await;
-    assert_eq!(requests_through(world, node), requests + 1);
+    assert_eq!(requests_through_node(world, node), requests + 1);
     took
 }
 
-async fn is_reported_before_its_mark(world: &World, node: &Node) {
+async fn assert_reported_before_mark(world: &World, node: &Node) {
     eventually(SOON, "status to report the node", async || {
-        let (_, status) = swimlet(world, &["status"]).await;
+        let (_, status) = run_as_admin(world, &["status"]).await;
         anyhow::ensure!(status.contains("nodes down (1 not marked)"), "{status}");
         Ok(Some(()))
     })
     .await
     .unwrap();
-    let (is_healthy, findings) = swimlet(world, &["doctor"]).await;
+    let (is_healthy, findings) = run_as_admin(world, &["doctor"]).await;
     assert!(!is_healthy && findings.contains(node.name()), "{findings}");
 }
 
 /// The number of accepted requests through the Node.
-pub(crate) fn requests_through(world: &World, node: &Node) -> usize {
+pub(crate) fn requests_through_node(world: &World, node: &Node) -> usize {
     let requests = world.node_requests().into_iter();
     requests
         .filter(|request| request.name == node.name() && request.code == 200)

@@ -6,7 +6,7 @@ use swimlet_protocol::Role;
 use swimlet_rig::{Node, eventually};
 
 /// A node fails. Kubernetes eventually marks it, and swimlet only reports it.
-pub(crate) async fn death(world: World) -> World {
+pub(crate) async fn worker_crashes(world: World) -> World {
     let node = world.victim(0);
     let name = node.name().to_owned();
     world.deploy_web_servers(std::slice::from_ref(&node)).await;
@@ -50,8 +50,8 @@ pub(crate) async fn death(world: World) -> World {
 }
 
 /// Two nodes are unplugged until swimlet would mark them. The first then reaches only the API server,
-/// and the second returns. The history tells them apart, and outlives the aggregators.
-pub(crate) async fn false_positives(world: World) -> World {
+/// and the second returns. The history distinguishes them, and outlives the aggregators.
+pub(crate) async fn live_node_and_brief_outage(world: World) -> World {
     let unplug = async |node: &Node, then| {
         node.link_down().unwrap();
         world
@@ -84,6 +84,9 @@ pub(crate) async fn false_positives(world: World) -> World {
     }
     world.wait_healthy().await;
     assert_eq!(world.incidents().await, incidents);
-    eprintln!("{}", crate::ask::as_admin(&world, &["history"]).await);
+    eprintln!(
+        "{}",
+        crate::plugin::admin_output(&world, &["history"]).await
+    );
     world
 }

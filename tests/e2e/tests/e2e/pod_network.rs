@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 const CONDITION: &str = "PodNetworkUnhealthy";
 const PROBES: &str = "daemonset/swimlet-network-probe";
-const LIMIT: Duration = Duration::from_secs(240);
+const DEADLINE: Duration = Duration::from_secs(240);
 
 /// Six nodes. The pod network of the last one is broken before its probe first starts. It has
 /// the connection cleaner too, whose short test shares this cluster.
@@ -35,10 +35,10 @@ pub(crate) async fn healthy_cluster() -> World {
 /// Its probe can enrol and report only through the agent.
 pub(crate) async fn never_worked(world: World) -> World {
     let node = world.victim(0);
-    wait_only(&world, "Unreachable", &[&node]).await;
+    wait_single_finding(&world, "Unreachable", &[&node]).await;
     wait_condition(&world, &node, "True", "Unreachable").await;
-    eventually(LIMIT, "all probes to report", async || {
-        let network = pod_network(&world).await?;
+    eventually(DEADLINE, "all probes to report", async || {
+        let network = network_report(&world).await?;
         ensure!(network["reporting"] == 6, "{network}");
         ensure!(network["relayed"] == json!([node.name()]), "{network}");
         Ok(Some(()))
@@ -53,16 +53,16 @@ pub(crate) async fn never_worked(world: World) -> World {
 pub(crate) async fn forwarding_off(world: World) -> World {
     let node = world.victim(1);
     let before = world.node_and_pod_writes().len();
-    forwarding(&node, false);
+    set_forwarding(&node, false);
     wait_condition(&world, &node, "True", "Unreachable").await;
     world.wait_event("Node", node.name(), CONDITION).await;
-    wait_only(&world, "Unreachable", &[&node]).await;
-    let explained = plugin(&world, &["explain", node.name()]).await;
+    wait_single_finding(&world, "Unreachable", &[&node]).await;
+    let explained = plugin_output(&world, &["explain", node.name()]).await;
     assert!(explained.contains("Unreachable for"), "{explained}");
-    let doctor = plugin(&world, &["doctor"]).await;
+    let doctor = plugin_output(&world, &["doctor"]).await;
     assert!(doctor.contains(node.name()), "{doctor}");
 
-    forwarding(&node, true);
+    set_forwarding(&node, true);
     wait_condition(&world, &node, "False", "Healthy").await;
     // The two patches of the condition are all that swimlet wrote.
     assert_eq!(world.node_and_pod_writes().len() - before, 2);
@@ -79,7 +79,7 @@ pub(crate) async fn missing_route(world: World) -> World {
     let before = world.node_and_pod_writes().len();
     let route = format!("{} via {}", pod_subnet(to.address()), to.address());
     run(&from, &format!("ip route delete {route}"));
-    wait_only(&world, "NoDirectPath", &[&from, &to]).await;
+    wait_single_finding(&world, "NoDirectPath", &[&from, &to]).await;
     run(&from, &format!("ip route add {route}"));
     wait_findings(&world, &json!([])).await;
     assert_eq!(world.node_and_pod_writes().len(), before);
@@ -90,20 +90,20 @@ pub(crate) async fn mtu_black_hole(world: World) -> World {
     let node = world.victim(2);
     drop_forwarded(&node, "meta length > 1400 ");
     wait_condition(&world, &node, "True", "MtuBlackHole").await;
-    wait_only(&world, "MtuBlackHole", &[&node]).await;
+    wait_single_finding(&world, "MtuBlackHole", &[&node]).await;
     node.clear_firewall().unwrap();
     wait_condition(&world, &node, "False", "Healthy").await;
     world
 }
 
-/// Neither a roll-out under packet loss nor a dead host is a fault of the pod network.
-pub(crate) async fn no_finding(world: World) -> World {
+/// Neither a rollout under packet loss nor a dead host is a fault of the pod network.
+pub(crate) async fn rollout_and_dead_host(world: World) -> World {
     churn(&world, Duration::ZERO).await;
     let dead = world.victim(0);
     world.cut_power(&dead);
     world.wait_marked(dead.name()).await;
     consistently(Duration::from_secs(25), "no finding", async || {
-        Ok(pod_network(&world).await?["findings"] == json!([]))
+        Ok(network_report(&world).await?["findings"] == json!([]))
     })
     .await
     .unwrap();
@@ -118,7 +118,7 @@ pub(crate) async fn no_finding(world: World) -> World {
         !conditions
             .unwrap()
             .iter()
-            .any(|it| it.type_ == CONDITION && it.status == "True")
+            .any(|condition| condition.type_ == CONDITION && condition.status == "True")
     );
     world.power_on_and_rejoin(&dead).await;
     world
@@ -126,7 +126,8 @@ pub(crate) async fn no_finding(world: World) -> World {
 
 /// The same churn for `SWIMLET_SOAK_MINUTES`, 60 by default.
 pub(crate) async fn soak(world: World) -> World {
-    let minutes = std::env::var("SWIMLET_SOAK_MINUTES").map_or(60, |it| it.parse().unwrap());
+    let minutes =
+        std::env::var("SWIMLET_SOAK_MINUTES").map_or(60, |minutes| minutes.parse().unwrap());
     churn(&world, Duration::from_mins(minutes)).await;
     world
 }
@@ -147,7 +148,7 @@ async fn churn(world: &World, duration: Duration) {
         world
             .kubectl(&["-n", NAMESPACE, "rollout", "restart", PROBES])
             .await;
-        world.wait_rollout(PROBES, LIMIT).await;
+        world.wait_rollout(PROBES, DEADLINE).await;
         sleep(duration.min(Duration::from_secs(120))).await;
         if began.elapsed() >= duration {
             break;
@@ -173,7 +174,7 @@ fn drop_forwarded(node: &Node, matching: &str) {
     run(node, &format!("nft add table inet rig; {chain}; {rule}"));
 }
 
-fn forwarding(node: &Node, is_on: bool) {
+fn set_forwarding(node: &Node, is_on: bool) {
     let value = u8::from(is_on).to_string();
     let write = move || Ok(std::fs::write("/proc/sys/net/ipv4/ip_forward", value)?);
     node.in_network(write).unwrap().join().unwrap().unwrap();
@@ -183,29 +184,31 @@ fn pod_subnet(host: Ipv4Addr) -> String {
     format!("10.244.{}.0/24", host.octets()[3])
 }
 
-async fn plugin(world: &World, arguments: &[&str]) -> String {
+async fn plugin_output(world: &World, arguments: &[&str]) -> String {
     let output = world.plugin(arguments).await.output().await.unwrap();
     String::from_utf8(output.stdout).unwrap()
 }
 
-async fn pod_network(world: &World) -> anyhow::Result<Value> {
-    let report = plugin(world, &["network", "-o", "json"]).await;
+async fn network_report(world: &World) -> anyhow::Result<Value> {
+    let report = plugin_output(world, &["network", "-o", "json"]).await;
     Ok(serde_json::from_str::<Value>(&report)?["pod_network"].take())
 }
 
 /// Waits until `kubectl swimlet network` shows exactly one finding.
-async fn wait_only(world: &World, kind: &str, nodes: &[&Node]) {
+async fn wait_single_finding(world: &World, kind: &str, nodes: &[&Node]) {
     let names: Vec<_> = nodes.iter().map(|node| node.name()).collect();
     wait_findings(world, &json!([[kind, names]])).await;
 }
 
 async fn wait_findings(world: &World, expected: &Value) {
     let (began, what) = (Instant::now(), format!("the findings {expected}"));
-    eventually(LIMIT, &what, async || {
+    eventually(DEADLINE, &what, async || {
         sleep(Duration::from_secs(1)).await;
-        let network = pod_network(world).await?;
+        let network = network_report(world).await?;
         let findings = network["findings"].as_array().map(|findings| {
-            let findings = findings.iter().map(|it| json!([it["kind"], it["nodes"]]));
+            let findings = findings
+                .iter()
+                .map(|finding| json!([finding["kind"], finding["nodes"]]));
             findings.collect::<Value>()
         });
         ensure!(findings.as_ref() == Some(expected), "{network}");
@@ -219,17 +222,19 @@ async fn wait_findings(world: &World, expected: &Value) {
 async fn wait_condition(world: &World, node: &Node, status: &str, reason: &str) {
     let began = Instant::now();
     let what = format!("{CONDITION}={status} ({reason}) on {}", node.name());
-    eventually(LIMIT, &what, async || {
+    eventually(DEADLINE, &what, async || {
         let conditions = world
             .node(node.name())
             .await?
             .status
-            .and_then(|it| it.conditions);
+            .and_then(|status| status.conditions);
         let mut own = conditions
             .into_iter()
             .flatten()
-            .filter(|it| it.type_ == CONDITION);
-        Ok(own.find(|it| it.status == status && it.reason.as_deref() == Some(reason)))
+            .filter(|condition| condition.type_ == CONDITION);
+        Ok(own.find(|condition| {
+            condition.status == status && condition.reason.as_deref() == Some(reason)
+        }))
     })
     .await
     .unwrap();

@@ -6,10 +6,10 @@ use swimlet_rig::eventually;
 
 /// swimlet is installed in observe mode. One policy enforces on two nodes, and another observes one
 /// of them. Only the node without an overlap is marked.
-pub(crate) async fn pools(world: World) -> World {
+pub(crate) async fn overlapping_pools(world: World) -> World {
     let (enforced, shared) = (world.victim(0), world.victim(1));
-    apply(&world, "both", "Enforce", &[enforced.name(), shared.name()]).await;
-    apply(&world, "one", "Observe", &[shared.name()]).await;
+    apply_policy(&world, "both", "Enforce", &[enforced.name(), shared.name()]).await;
+    apply_policy(&world, "one", "Observe", &[shared.name()]).await;
     let status = wait_status(&world, "both", "overlappingNodes", 1).await;
     assert_eq!(status["selectedNodes"], 2);
     let condition = &status["conditions"][0];
@@ -35,7 +35,7 @@ pub(crate) async fn pools(world: World) -> World {
     world
 }
 
-async fn apply(world: &World, name: &str, mode: &str, nodes: &[&str]) {
+async fn apply_policy(world: &World, name: &str, mode: &str, nodes: &[&str]) {
     let hosts = json!({ "key": "kubernetes.io/hostname", "operator": "In", "values": nodes });
     let policy = json!({
         "apiVersion": "swimlet.dev/v1alpha1",

@@ -18,9 +18,9 @@ use crate::leases_off;
 /// Longer than a kubelet caches a token (2 min), and much shorter than the grace period.
 const DEADLINE: Duration = Duration::from_mins(4);
 /// Longer than a node may lack proof of life before it is marked (50 s).
-const WITHOUT_PROOF: Duration = Duration::from_secs(70);
-const AGENTS: &str = "--selector=app.kubernetes.io/component=agent";
-const DENY: &str = "deny-heartbeat-requests";
+const LONGER_THAN_A_FALSE_POSITIVE: Duration = Duration::from_secs(70);
+const AGENT_SELECTOR: &str = "--selector=app.kubernetes.io/component=agent";
+const DENY_POLICY: &str = "deny-heartbeat-requests";
 
 /// The smallest cluster that has a node without an aggregator, and room for a shared cause.
 pub(crate) async fn cluster() -> World {
@@ -28,11 +28,11 @@ pub(crate) async fn cluster() -> World {
 }
 
 /// Waits until the leader counts all nodes' proof checks as passing.
-pub(crate) async fn all_pass(world: &World) {
-    all_are(world, "passing").await;
+pub(crate) async fn wait_all_passing(world: &World) {
+    wait_all_in_state(world, "passing").await;
 }
 
-async fn all_are(world: &World, state: &str) {
+async fn wait_all_in_state(world: &World, state: &str) {
     let series = format!("swimlet_proof_nodes{{state=\"{state}\"}}");
     eventually(DEADLINE, &series, async || {
         let nodes = leaders_metric(world, &series).await? as usize;
@@ -57,7 +57,9 @@ pub(crate) async fn kubelet_loses_the_api_server(world: World) -> World {
     let node = world.victim(2);
     let began = Instant::now();
     node.block_root_from(world.control_plane.address()).unwrap();
-    let ready = marked(&world, &node, began, "its kubelet lost the API server").await;
+    let ready =
+        assert_marked_after_grace_period(&world, &node, began, "its kubelet lost the API server")
+            .await;
     assert_eq!(ready.reason.as_deref(), Some("NodeCutOffFromApiServer"));
     let metrics = http_get((node.address(), 10_272).into(), "/metrics").await;
     let metrics = metrics.unwrap();
@@ -68,7 +70,7 @@ pub(crate) async fn kubelet_loses_the_api_server(world: World) -> World {
     assert_eq!(passing, [true, true, false], "only the proof check fails");
     node.clear_firewall().unwrap();
     world.wait_healthy().await;
-    all_pass(&world).await;
+    wait_all_passing(&world).await;
     marks.assert_at_most(&world, &[(node.name(), 1)]);
     world
 }
@@ -97,9 +99,9 @@ pub(crate) async fn slow_start_after_a_reboot(world: World) -> World {
     world
 }
 
-/// A roll-out deletes the agent pod of a kubelet that has lost the API server, so the pod stays
+/// A rollout deletes the agent pod of a kubelet that has lost the API server, so the pod stays
 /// Terminating. Only a request can find this failure.
-pub(crate) async fn roll_out_meets_a_failed_kubelet(world: World) -> World {
+pub(crate) async fn kubelet_fails_during_a_rollout(world: World) -> World {
     let marks = MarkCounter::start(&world);
     let node = world.victim(0);
     let pod = world.pod(Role::Agent, &node).await.unwrap().name_any();
@@ -108,7 +110,8 @@ pub(crate) async fn roll_out_meets_a_failed_kubelet(world: World) -> World {
     world
         .kubectl(&["-n", NAMESPACE, "delete", "pod", &pod, "--wait=false"])
         .await;
-    marked(&world, &node, began, "its agent pod was deleted unseen").await;
+    assert_marked_after_grace_period(&world, &node, began, "its agent pod was deleted unseen")
+        .await;
     node.clear_firewall().unwrap();
     eventually(2 * SOON, "a new agent pod", async || {
         Ok((world.pod(Role::Agent, &node).await?.name_any() != pod).then_some(()))
@@ -116,14 +119,19 @@ pub(crate) async fn roll_out_meets_a_failed_kubelet(world: World) -> World {
     .await
     .unwrap();
     world.wait_healthy().await;
-    all_pass(&world).await;
+    wait_all_passing(&world).await;
     marks.assert_at_most(&world, &[(node.name(), 1)]);
     world
 }
 
 /// Waits for swimlet to mark a host that still answers, which it must not do sooner than
 /// Kubernetes would.
-async fn marked(world: &World, node: &Node, began: Instant, after: &str) -> NodeCondition {
+async fn assert_marked_after_grace_period(
+    world: &World,
+    node: &Node,
+    began: Instant,
+    after: &str,
+) -> NodeCondition {
     let before = world.status_writes_to(node.name());
     let (ready, took) = time_to_mark(world, node, began, after).await;
     assert!(took >= Duration::from_secs(50), "{ready:?} after {took:?}");
@@ -154,9 +162,9 @@ pub(crate) async fn priority_level_is_saturated(world: World) -> World {
     // With no shares, the level runs one request at a time and rejects the others.
     limit_system_level(&world, Some(0)).await;
     let occupied = occupy_priority_level(&world, "slow-client");
-    during(occupied, marks_nothing(&world, &marks)).await;
+    while_running(occupied, assert_shared_cause_marks_nothing(&world, &marks)).await;
     limit_system_level(&world, None).await;
-    all_pass(&world).await;
+    wait_all_passing(&world).await;
     marks
         .assert_at_most_for(&world, Duration::from_secs(20), &[])
         .await;
@@ -170,29 +178,33 @@ pub(crate) async fn service_account_is_deleted(world: World) -> World {
     world
         .kubectl(&["-n", NAMESPACE, "delete", "serviceaccount", "swimlet-agent"])
         .await;
-    marks_nothing(&world, &marks).await;
+    assert_shared_cause_marks_nothing(&world, &marks).await;
     world
         .kubectl(&["-n", NAMESPACE, "create", "serviceaccount", "swimlet-agent"])
         .await;
     world
-        .kubectl(&["-n", NAMESPACE, "delete", "pods", AGENTS])
+        .kubectl(&["-n", NAMESPACE, "delete", "pods", AGENT_SELECTOR])
         .await;
     world.wait_healthy().await;
-    all_pass(&world).await;
+    wait_all_passing(&world).await;
     marks.assert_at_most(&world, &[]);
     world
 }
 
 /// Waits until the leader has no proof from any node. No node may be marked then: first while
 /// heartbeat requests are denied, and then while they are allowed.
-async fn marks_nothing(world: &World, marks: &MarkCounter) {
+async fn assert_shared_cause_marks_nothing(world: &World, marks: &MarkCounter) {
     let requests = |allowed: bool| {
         let requests = world.heartbeat_requests().into_iter();
-        requests.filter(|it| (it.code == 200) == allowed).count()
+        requests
+            .filter(|request| (request.code == 200) == allowed)
+            .count()
     };
     let (allowed, denied) = (requests(true), requests(false));
-    all_are(world, "failing").await;
-    marks.assert_at_most_for(world, WITHOUT_PROOF, &[]).await;
+    wait_all_in_state(world, "failing").await;
+    marks
+        .assert_at_most_for(world, LONGER_THAN_A_FALSE_POSITIVE, &[])
+        .await;
     assert!(requests(false) > denied, "no request was denied");
     eventually(SOON, "the leader to report a shared cause", async || {
         let affected = leaders_metric(world, "swimlet_shared_cause_nodes").await?;
@@ -201,7 +213,9 @@ async fn marks_nothing(world: &World, marks: &MarkCounter) {
     .await
     .unwrap();
     allow_requests(world).await;
-    marks.assert_at_most_for(world, WITHOUT_PROOF, &[]).await;
+    marks
+        .assert_at_most_for(world, LONGER_THAN_A_FALSE_POSITIVE, &[])
+        .await;
     assert!(requests(true) > allowed, "no request was allowed");
 }
 
@@ -226,7 +240,7 @@ async fn deny(world: &World, name: &str, user: &str, rule: &Value) {
 /// Installs an admission policy that denies heartbeat requests, and waits until it is in force.
 pub(crate) async fn deny_requests(world: &World) {
     let aggregator = User::service_account(NAMESPACE, "swimlet-aggregator").username();
-    deny(world, DENY, &aggregator, &pod_updates()).await;
+    deny(world, DENY_POLICY, &aggregator, &pod_updates()).await;
 
     let pod = world.pod(Role::Agent, &world.victim(0)).await.unwrap();
     let (pod, user) = (
@@ -240,7 +254,7 @@ pub(crate) async fn deny_requests(world: &World) {
     eventually(SOON, "heartbeat requests to be denied", async || {
         let result = world.try_kubectl(&dry_run).await;
         match result {
-            Err(error) if error.to_string().contains(DENY) => Ok(Some(())),
+            Err(error) if error.to_string().contains(DENY_POLICY) => Ok(Some(())),
             other => other.map(|_| None),
         }
     })
@@ -250,7 +264,7 @@ pub(crate) async fn deny_requests(world: &World) {
 
 pub(crate) async fn allow_requests(world: &World) {
     let kinds = "validatingadmissionpolicybinding,validatingadmissionpolicy";
-    world.kubectl(&["delete", kinds, DENY]).await;
+    world.kubectl(&["delete", kinds, DENY_POLICY]).await;
 }
 
 /// An admission rule that matches every heartbeat request through a pod.
@@ -291,7 +305,7 @@ async fn limit_system_level(world: &World, shares: Option<u32>) {
 /// Keeps a request of a node open at all times, by never sending its body.
 pub(crate) async fn occupy_priority_level(world: &World, node: &str) -> Infallible {
     /// Shorter than the API server's request timeout.
-    const EACH: Duration = Duration::from_secs(55);
+    const REQUEST_DURATION: Duration = Duration::from_secs(55);
     const REVIEWS: &str = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
     let user = User::node(node);
     let kubeconfig = world.control_plane.kubeconfig(&user).await.unwrap();
@@ -302,12 +316,12 @@ pub(crate) async fn occupy_priority_level(world: &World, node: &str) -> Infallib
         let mut request = command.spawn().unwrap();
         // Waiting for a process closes its standard input, unless that was taken.
         let _body = request.stdin.take();
-        let _ = tokio::time::timeout(EACH, request.wait()).await;
+        let _ = tokio::time::timeout(REQUEST_DURATION, request.wait()).await;
     }
 }
 
 /// Runs `test` while `fault` goes on.
-pub(crate) async fn during<T>(
+pub(crate) async fn while_running<T>(
     fault: impl Future<Output = Infallible>,
     test: impl Future<Output = T>,
 ) -> T {

@@ -11,13 +11,13 @@ use swimlet_rig::{Node, User, consistently, eventually, metric};
 use tokio::time::Instant;
 
 /// The conditions' duration and the power-off delay of [`policy`].
-const WAIT: Duration = Duration::from_secs(60 + 5);
-/// Long enough for a power command that the end of [`WAIT`] would bring.
+const REPAIR_DELAY: Duration = Duration::from_secs(60 + 5);
+/// Long enough for a power command that the end of [`REPAIR_DELAY`] would bring.
 const MARGIN: Duration = Duration::from_secs(15);
 
 /// Its budget has room for every worker, so that only the rules of repairs stop one.
 fn policy(world: &World, bmcs: &Bmcs) -> Value {
-    let workers = Vec::from_iter(world.workers().iter().map(|it| it.name()));
+    let workers = Vec::from_iter(world.workers().iter().map(|node| node.name()));
     let mut policy = fencing::policy(&workers, bmcs.redfish_method(0), "Enforce", "AfterPowerOff");
     let listed = [("Ready", "False"), ("Ready", "Unknown")];
     let entry = |(type_, status)| json!({"type": type_, "status": status, "duration": "60s"});
@@ -48,14 +48,14 @@ pub(crate) async fn dead_kubelet(world: World) -> World {
         let matched = eventually(2 * SOON, "the node to match", matches).await;
         let matched = matched.map(|()| Instant::now()).unwrap();
         let stays_on = async || Ok(bmcs.is_on(node.name()));
-        let kept = consistently(WAIT - Duration::from_secs(5), "the power to stay", stays_on);
+        let kept = consistently(REPAIR_DELAY - Duration::from_secs(5), "the power to stay", stays_on);
         kept.await.unwrap();
 
         db.wait_ready(Some(&node)).await;
         eprintln!(
             "Ready=Unknown after {:.1} s; the pod is Ready elsewhere {:.1} s after the duration and the delay",
             (matched - began).as_secs_f64(),
-            matched.elapsed().as_secs_f64() - WAIT.as_secs_f64(),
+            matched.elapsed().as_secs_f64() - REPAIR_DELAY.as_secs_f64(),
         );
         let status = world.wait_fence_completed(&node).await;
         assert_eq!(status.repair.unwrap().condition, "Ready=Unknown");
@@ -69,7 +69,7 @@ pub(crate) async fn dead_kubelet(world: World) -> World {
 }
 
 /// Waits for the series of `SwimletRepairsBlocked`.
-async fn blocked_repairs(world: &World, count: usize) {
+async fn wait_blocked_repairs(world: &World, count: usize) {
     let blocked = eventually(SOON, "the blocked repairs to be counted", async || {
         let mut most = 0.0_f64;
         let list = format!("-n {NAMESPACE} get pods -l app.kubernetes.io/component=fencer -o name");
@@ -86,7 +86,7 @@ async fn blocked_repairs(world: &World, count: usize) {
     blocked.await.unwrap();
 }
 
-async fn stay_on(bmcs: &Bmcs, nodes: &[Node], time: Duration) {
+async fn assert_power_stays_on(bmcs: &Bmcs, nodes: &[Node], time: Duration) {
     let are_on = async || Ok(nodes.iter().all(|node| bmcs.is_on(node.name())));
     consistently(time, "the power to stay", are_on)
         .await
@@ -94,7 +94,7 @@ async fn stay_on(bmcs: &Bmcs, nodes: &[Node], time: Duration) {
 }
 
 /// Installs the fencer on a cluster with three workers, whose kubelets then all die.
-pub(crate) async fn all_at_once(world: World) -> World {
+pub(crate) async fn all_kubelets_die(world: World) -> World {
     world.install_fencer().await;
     let (bmcs, workers) = (world.start_bmcs("bmc-all").await, world.workers());
     bmcs.control_power_during(workers, async {
@@ -113,8 +113,8 @@ pub(crate) async fn all_at_once(world: World) -> World {
             .await;
         }
         eprintln!("all repairs are blocked after {:.1?}", began.elapsed());
-        stay_on(&bmcs, workers, WAIT + MARGIN).await;
-        blocked_repairs(&world, workers.len()).await;
+        assert_power_stays_on(&bmcs, workers, REPAIR_DELAY + MARGIN).await;
+        wait_blocked_repairs(&world, workers.len()).await;
         for node in workers {
             node.restart_kubelet().unwrap();
         }
@@ -128,8 +128,8 @@ pub(crate) async fn all_at_once(world: World) -> World {
     world
 }
 
-/// A finalizer stands in for Karpenter, which removes it once the instance is gone.
-pub(crate) async fn deletion(world: World) -> World {
+/// A finalizer imitates Karpenter, which removes it once the instance is gone.
+pub(crate) async fn released_node_is_deleted(world: World) -> World {
     let bmcs = world.start_bmcs("bmc-deletion").await;
     bmcs.control_power_during(world.workers(), async {
         world.helm_upgrade(&["--set=fencer.deleteNodes=true"]).await;
@@ -155,10 +155,10 @@ pub(crate) async fn deletion(world: World) -> World {
         db.handover().unwrap();
         let fencer = User::service_account(NAMESPACE, "swimlet-fencer").username();
         let deletions = || {
-            let found = world.control_plane.audit_where(|it| {
-                it.user == fencer
-                    && (&*it.verb, &*it.resource) == ("delete", "nodes")
-                    && it.code < 300
+            let found = world.control_plane.audit_where(|request| {
+                request.user == fencer
+                    && (&*request.verb, &*request.resource) == ("delete", "nodes")
+                    && request.code < 300
             });
             found.unwrap().len()
         };

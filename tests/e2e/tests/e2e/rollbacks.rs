@@ -10,7 +10,8 @@ use swimlet_rig::eventually;
 use tokio::time::Instant;
 
 use crate::chart::upgrade;
-use crate::pending::{annotate_lease, swimlet};
+use crate::pause::annotate_lease;
+use crate::plugin::run_as_admin;
 
 const ROLLED_BACK: &str = "swimlet_etcd_rolled_back";
 const NOT_REVERTED: &str = "swimlet_mark_not_reverted_nodes";
@@ -27,7 +28,7 @@ pub(crate) async fn cluster() -> World {
     world
 }
 
-/// Two nodes stay marked after a brief outage. Each is cured by one of the runbook's two ways.
+/// Two nodes stay marked after a brief outage. Each gets one of the runbook's two fixes.
 pub(crate) async fn etcd_restored(mut world: World) -> World {
     world.control_plane.back_up_etcd().unwrap();
     world
@@ -166,18 +167,18 @@ async fn wait_metric(world: &World, series: &str, expected: u8) {
     eprintln!("{series} is {expected}");
 }
 
-/// Waits until the plugin prints `words`, however it wraps them.
-async fn wait_output(world: &World, arguments: &[&str], words: &str) {
-    let page = eventually(2 * SOON, words, async || {
+/// Waits until the plugin prints `phrase`, however it wraps them.
+async fn wait_output(world: &World, arguments: &[&str], phrase: &str) {
+    let output = eventually(2 * SOON, phrase, async || {
         tokio::time::sleep(Duration::from_secs(2)).await;
-        let (_, page) = swimlet(world, arguments).await;
+        let (_, output) = run_as_admin(world, arguments).await;
         ensure!(
-            Vec::from_iter(page.split_whitespace())
+            Vec::from_iter(output.split_whitespace())
                 .join(" ")
-                .contains(words),
-            "{page}"
+                .contains(phrase),
+            "{output}"
         );
-        Ok(Some(page))
+        Ok(Some(output))
     });
-    eprintln!("{}", page.await.unwrap());
+    eprintln!("{}", output.await.unwrap());
 }

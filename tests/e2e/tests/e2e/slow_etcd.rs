@@ -17,11 +17,11 @@ const DELAY: Duration = Duration::from_secs(1);
 const MARKED_WITHIN: Duration = Duration::from_secs(85);
 
 /// Takes a cluster of eight nodes without swimlet.
-pub(crate) async fn three_nodes_die(mut world: World) -> World {
+pub(crate) async fn three_nodes_crash(mut world: World) -> World {
     let delay = proxy_etcd(&mut world).await.unwrap();
     world.install_with(Vec::new()).await;
     let victims = [0, 1, 2].map(|index| world.victim(index));
-    proof::all_pass(&world).await;
+    proof::wait_all_passing(&world).await;
     let marks = MarkCounter::start(&world);
     delay.send_replace(DELAY);
     let began = Instant::now();

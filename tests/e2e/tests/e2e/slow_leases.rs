@@ -70,7 +70,7 @@ pub(crate) async fn disruptions(world: World) -> World {
         }
     }
     let marks = eventually(GRACE_PERIOD + SOON, "the control's mark", async || {
-        let marks = marks(&world);
+        let marks = all_marks(&world);
         Ok(marks
             .iter()
             .any(|mark| mark.name == control)
@@ -84,7 +84,7 @@ pub(crate) async fn disruptions(world: World) -> World {
 }
 
 /// Every write that left a Node `Ready=Unknown`, by swimlet or by Kubernetes.
-pub(crate) fn marks(world: &World) -> Vec<AuditEvent> {
+pub(crate) fn all_marks(world: &World) -> Vec<AuditEvent> {
     let marks = world.control_plane.audit_where(|event| {
         let Some(node) = event.response.as_ref() else {
             return false;

@@ -59,7 +59,7 @@ pub(crate) fn run(stages: &'static [Stage]) -> ExitCode {
         for scenario in stage.scenarios {
             let (sender, result) = sync_channel(1);
             let trial = Trial::test(scenario.name, move || result.recv()?)
-                .with_ignored_flag(SLOW.iter().any(|it| scenario.name.starts_with(it)));
+                .with_ignored_flag(SLOW.iter().any(|prefix| scenario.name.starts_with(prefix)));
             if !arguments.list
                 && !arguments.is_filtered_out(&trial)
                 && !arguments.is_ignored(&trial)
@@ -106,7 +106,7 @@ fn start_stages<'scope>(
     for (stage, selected) in queue {
         wait_for_room(&mut running, clusters);
         let (starting, started) = sync_channel(0);
-        running.push(threads.spawn(move || stage.play(selected, starting)));
+        running.push(threads.spawn(move || stage.run_scenarios(selected, starting)));
         let _ = started.recv();
     }
 }
@@ -144,7 +144,7 @@ impl Stage {
     }
 
     /// Drops `starting` when its first cluster has started, or failed to.
-    fn play(&self, selected: Selected, starting: SyncSender<()>) {
+    fn run_scenarios(&self, selected: Selected, starting: SyncSender<()>) {
         /// A start takes both cores for a while, so a restart after a failure waits its turn too.
         static TURN: Mutex<()> = Mutex::new(());
         let runtime = tokio::runtime::Runtime::new().unwrap();

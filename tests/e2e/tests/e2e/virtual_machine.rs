@@ -17,13 +17,13 @@ use swimlet_policy::Phase;
 use swimlet_rig::{BUSYBOX_IMAGE, NodeSpec, VirtualMachine, eventually, http_get, metric};
 use tokio::time::{Instant, sleep};
 
-use crate::{ask, echo, proof};
+use crate::{echo, plugin, proof};
 
 const NAME: &str = "vm";
 /// A boot takes about 90 s of one core.
-const BOOT: Duration = Duration::from_mins(10);
+const BOOT_DEADLINE: Duration = Duration::from_mins(10);
 /// The documented time from the end of an orderly shutdown to the mark.
-const BAR: Duration = Duration::from_secs(10);
+const MARKED_WITHIN: Duration = Duration::from_secs(10);
 
 /// Two of the documented settings of node Leases.
 #[derive(Clone, Copy)]
@@ -55,7 +55,7 @@ pub(crate) async fn cluster(leases: Leases) -> World {
 }
 
 /// Powers the guest on if it is off, and waits until it is a member again.
-async fn booted(world: &World) -> VirtualMachine {
+async fn boot_and_join(world: &World) -> VirtualMachine {
     let guest = world.nodes.iter().find_map(VirtualMachine::of).unwrap();
     guest.power_on().unwrap();
     wait_pod(world, "swimlet-agent-").await;
@@ -65,8 +65,8 @@ async fn booted(world: &World) -> VirtualMachine {
     guest
 }
 
-fn console_count(guest: &VirtualMachine, words: &str) -> usize {
-    guest.qemu().unwrap().log().matches(words).count()
+fn console_count(guest: &VirtualMachine, phrase: &str) -> usize {
+    guest.qemu().unwrap().log().matches(phrase).count()
 }
 
 async fn ready_pods(world: &World) -> Result<Vec<String>> {
@@ -88,9 +88,9 @@ async fn wait_pod(world: &World, prefix: &str) {
         Ok(ready_pods(world)
             .await?
             .into_iter()
-            .find(|it| it.starts_with(prefix)))
+            .find(|name| name.starts_with(prefix)))
     };
-    eventually(BOOT, &what, is_ready).await.unwrap();
+    eventually(BOOT_DEADLINE, &what, is_ready).await.unwrap();
 }
 
 /// Runs busybox once in a pod on the guest. `spec` has the pod's further fields.
@@ -105,7 +105,7 @@ async fn run_pod(world: &World, name: &str, arguments: &[&str], mut spec: Value)
 }
 
 /// Waits until swimlet has marked the Node and none of its pods is Ready. Returns how long that took.
-async fn marked(world: &World, after: &str) -> Duration {
+async fn time_to_mark(world: &World, after: &str) -> Duration {
     let began = Instant::now();
     let reason = eventually(
         4 * SOON,
@@ -131,21 +131,25 @@ async fn shut_down(world: &World, guest: &VirtualMachine) {
     assert!(message.contains("node is shutting down"), "{message}");
 }
 
-/// Runs `fault`, and waits until the guest's kernel has printed `words` once more.
-async fn until_console(guest: &VirtualMachine, words: &str, fault: impl Future<Output = ()>) {
-    let count = || console_count(guest, words);
+/// Runs `fault`, and waits until the guest's kernel has printed `phrase` once more.
+async fn run_until_console_prints(
+    guest: &VirtualMachine,
+    phrase: &str,
+    fault: impl Future<Output = ()>,
+) {
+    let count = || console_count(guest, phrase);
     let before = count();
     fault.await;
     let is_printed = async || Ok((count() > before).then_some(()));
-    eventually(4 * SOON, words, is_printed).await.unwrap();
+    eventually(4 * SOON, phrase, is_printed).await.unwrap();
 }
 
 pub(crate) async fn poweroff(world: World) -> World {
     let marks = MarkCounter::start(&world);
-    let guest = booted(&world).await;
+    let guest = boot_and_join(&world).await;
     shut_down(&world, &guest).await;
     guest.qemu().unwrap().wait(4 * SOON).await.unwrap();
-    assert!(marked(&world, "it powered off").await <= BAR);
+    assert!(time_to_mark(&world, "it powered off").await <= MARKED_WITHIN);
     marks.assert_at_most(&world, &[(NAME, 1)]);
     world
 }
@@ -156,7 +160,7 @@ pub(crate) async fn reboot_keeps_power(world: World) -> World {
     const DEFAULTS: &str =
         "sed -i 's/[36]0s/0s/g' /guest/kubelet.d/node.conf && systemctl restart kubelet";
     const REBOOT: &str = "ip address flush dev eth0; systemctl reboot";
-    let guest = booted(&world).await;
+    let guest = boot_and_join(&world).await;
     guest.shell(DEFAULTS).await.unwrap();
     world.install_fencer().await;
     let bmcs = world.start_bmcs("bmc").await;
@@ -168,22 +172,22 @@ pub(crate) async fn reboot_keeps_power(world: World) -> World {
     world.kubectl("cordon vm").await;
 
     let reboot = async { guest.start_shell(REBOOT).await.unwrap() };
-    until_console(&guest, "reboot: Restarting system", reboot).await;
+    run_until_console_prints(&guest, "reboot: Restarting system", reboot).await;
     wait_fence(&world.client, NAME, Phase::Pending, "PlannedPowerOffDelay").await;
     let peer = (world.nodes[0].address(), 10_272).into();
     let metrics = http_get(peer, "/metrics").await.unwrap();
     let left = metric(&metrics, r#"swimlet_mesh_members{state="left"}"#).unwrap();
     assert_eq!(left as usize, 0, "the agent announced the reboot");
-    booted(&world).await;
+    boot_and_join(&world).await;
     wait_fence(&world.client, NAME, Phase::Aborted, "NodeAlive").await;
     assert_eq!(bmcs.take_command(NAME), None);
     world
 }
 
 /// The power goes after the agent has left, while the kubelet still waits for another critical pod.
-pub(crate) async fn shutdown_cut_short(world: World) -> World {
+pub(crate) async fn power_loss_during_shutdown(world: World) -> World {
     let marks = MarkCounter::start(&world);
-    let guest = booted(&world).await;
+    let guest = boot_and_join(&world).await;
     // As PID 1, `sleep` ignores SIGTERM.
     let critical = json!({"priorityClassName": "system-node-critical"});
     run_pod(&world, "slow", &["sleep", "1d"], critical).await;
@@ -198,7 +202,7 @@ pub(crate) async fn shutdown_cut_short(world: World) -> World {
     only_the_slow_pod.await.unwrap();
     marks.assert_at_most(&world, &[]);
     world.cut_power(guest.node());
-    assert!(marked(&world, "a power loss during its shutdown").await <= BAR);
+    assert!(time_to_mark(&world, "a power loss during its shutdown").await <= MARKED_WITHIN);
     marks.assert_at_most(&world, &[(NAME, 1)]);
     world
 }
@@ -206,16 +210,16 @@ pub(crate) async fn shutdown_cut_short(world: World) -> World {
 /// The kubelet has set `kernel.panic`, so the guest reboots by itself.
 pub(crate) async fn kernel_panic(world: World) -> World {
     let marks = MarkCounter::start(&world);
-    let guest = booted(&world).await;
+    let guest = boot_and_join(&world).await;
     let crash = async {
         guest
             .start_shell("echo c >/proc/sysrq-trigger")
             .await
             .unwrap()
     };
-    until_console(&guest, "Kernel panic", crash).await;
-    assert!(marked(&world, "a kernel panic").await <= BAR);
-    booted(&world).await;
+    run_until_console_prints(&guest, "Kernel panic", crash).await;
+    assert!(time_to_mark(&world, "a kernel panic").await <= MARKED_WITHIN);
+    boot_and_join(&world).await;
     marks.assert_at_most(&world, &[(NAME, 1)]);
     world
 }
@@ -224,16 +228,16 @@ pub(crate) async fn kernel_panic(world: World) -> World {
 /// accepts connections. The guest is unusable afterwards.
 pub(crate) async fn out_of_memory(world: World) -> World {
     const FILL: &str = "mount -t tmpfs -o size=100% tmpfs /mnt && cat /dev/zero >/mnt/fill";
-    let guest = booted(&world).await;
-    proof::all_pass(&world).await;
+    let guest = boot_and_join(&world).await;
+    proof::wait_all_passing(&world).await;
     let marks = MarkCounter::start(&world);
     guest.start_shell(FILL).await.unwrap();
-    assert!(marked(&world, "its memory began to fill").await <= Duration::from_secs(85));
+    assert!(time_to_mark(&world, "its memory began to fill").await <= Duration::from_secs(85));
     // The agent may still get a packet out now and then.
     let explained = eventually(SOON, "explain to name the cause", async || {
-        let page = ask::as_admin(&world, &["explain", NAME]).await;
-        assert!(!page.contains("check the firewalls"), "{page}");
-        ensure!(page.contains("seems to hang"), "{page}");
+        let output = plugin::admin_output(&world, &["explain", NAME]).await;
+        assert!(!output.contains("check the firewalls"), "{output}");
+        ensure!(output.contains("seems to hang"), "{output}");
         Ok(Some(()))
     });
     explained.await.unwrap();
@@ -245,7 +249,7 @@ pub(crate) async fn out_of_memory(world: World) -> World {
 /// unusable afterwards.
 pub(crate) async fn no_pids(world: World) -> World {
     const LIMIT: &str = "echo 20 >/proc/sys/kernel/threads-max";
-    let guest = booted(&world).await;
+    let guest = boot_and_join(&world).await;
     // A new agent runs its proof check for two minutes, which keeps a thread busy.
     sleep(Duration::from_mins(2)).await;
     guest.start_shell(LIMIT).await.unwrap();
@@ -264,7 +268,7 @@ pub(crate) async fn no_pids(world: World) -> World {
 pub(crate) async fn connection_cleaner(world: World) -> World {
     const CONFINED: &str = "test -e /sys/fs/cgroup/cgroup.controllers && \
         for pid in $(pidof swimlet); do cat /proc/$pid/attr/current; done";
-    let guest = booted(&world).await;
+    let guest = boot_and_join(&world).await;
     echo::install(&world).await;
     wait_pod(&world, "swimlet-connection-cleaner-").await;
     let profiles = guest.shell(CONFINED).await.unwrap();

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use crate::mark_delay::wait_for_renewal;
 
 /// Longer than a crashed node that cannot be asked takes to be marked.
-const CUT_OFF: Duration = Duration::from_secs(16);
+const ISOLATED_FOR: Duration = Duration::from_secs(16);
 
 /// The node's silence makes the leader leave its API server, which can abort the slow request.
 pub(crate) async fn slow_and_control_plane_node_loses_peers(world: World) -> World {
@@ -30,20 +30,20 @@ pub(crate) async fn slow_and_control_plane_node_loses_peers(world: World) -> Wor
     };
     let webhook = Webhook::install(&world, WebhookFault::Slow).await.unwrap();
     let before = failovers().await;
-    let requests = loses_peers_and_is_not_marked(&world, node).await;
+    let requests = assert_not_marked_without_peers(&world, node).await;
     assert!(failovers().await > before, "no API failover happened");
     let was_slow =
-        |request: &AuditEvent| request.code == 200 && duration(request) >= Webhook::TIMEOUT;
+        |request: &AuditEvent| request.code == 200 && latency(request) >= Webhook::TIMEOUT;
     assert!(requests.iter().any(was_slow), "{requests:?}");
     webhook.remove(&world).await.unwrap();
     world
 }
 
-/// Only the Lease tells the live node from a crashed one, which swimlet must still mark.
+/// Only the Lease distinguishes the live node from a crashed one, which swimlet must still mark.
 pub(crate) async fn down_and_worker_loses_peers(world: World) -> World {
     let node = world.victim(0);
     let webhook = Webhook::install(&world, WebhookFault::Down).await.unwrap();
-    let requests = loses_peers_and_is_not_marked(&world, &node).await;
+    let requests = assert_not_marked_without_peers(&world, &node).await;
     let all_denied = requests.iter().all(|request| request.code == 500);
     assert!(all_denied, "{requests:?}");
     let marks = MarkCounter::start(&world);
@@ -60,7 +60,7 @@ pub(crate) async fn down_and_worker_loses_peers(world: World) -> World {
 }
 
 /// Closes swimlet's ports and the kubelet's for a while. Returns the heartbeat requests to the node.
-async fn loses_peers_and_is_not_marked(world: &World, node: &Node) -> Vec<AuditEvent> {
+async fn assert_not_marked_without_peers(world: &World, node: &Node) -> Vec<AuditEvent> {
     let pod = world.pod(Role::Agent, node).await.unwrap().name_any();
     let writes = world.node_and_pod_writes().len();
     node.reserve_cpu().unwrap();
@@ -71,11 +71,11 @@ async fn loses_peers_and_is_not_marked(world: &World, node: &Node) -> Vec<AuditE
     for port in MESH_PORTS {
         node.block_udp(port).unwrap();
     }
-    sleep(CUT_OFF).await;
+    sleep(ISOLATED_FOR).await;
     let mut requests = world.heartbeat_requests();
     requests.retain(|request| request.name == pod && request.received > began);
     for request in &requests {
-        let (after, took) = (request.received.duration_since(began), duration(request));
+        let (after, took) = (request.received.duration_since(began), latency(request));
         let (name, after, code) = (node.name(), after.as_secs_f64(), request.code);
         eprintln!("{name} was asked after {after:.1} s: {code} in {took:.1?}");
     }
@@ -104,7 +104,7 @@ async fn loses_peers_and_is_not_marked(world: &World, node: &Node) -> Vec<AuditE
     requests
 }
 
-fn duration(request: &AuditEvent) -> Duration {
+fn latency(request: &AuditEvent) -> Duration {
     let took = request.reached_stage.duration_since(request.received);
     took.unsigned_abs()
 }

@@ -19,7 +19,7 @@ use swimlet_rig::{Node, NodeSpec, User, eventually, output_of};
 use tokio::time::{Instant, sleep};
 
 use self::prometheus::Prometheus;
-use crate::{ask, echo};
+use crate::{echo, plugin};
 
 /// The last one joins during the week.
 const NODES: [&str; 6] = ["node-1", "node-2", "node-3", "node-4", "node-5", "node-6"];
@@ -36,25 +36,27 @@ struct Week {
     database: Workload,
 }
 
-pub(crate) async fn ordinary(world: World) -> World {
+pub(crate) async fn maintenance_then_crash(world: World) -> World {
     let mut week = Week::begin(world).await;
     let nodes = week.world.nodes.clone();
     for (node, boot) in nodes.iter().zip([QUICK_BOOT, SLOW_BOOT]) {
-        week.step("reboot", Some(node), async |it| it.reboot(node, boot).await)
-            .await;
+        week.step("reboot", Some(node), async |week| {
+            week.reboot(node, boot).await
+        })
+        .await;
     }
     let (removed, down) = (&nodes[4], &nodes[3]);
-    week.step("scale down", Some(removed), async |it| {
-        it.scale_down(removed).await
+    week.step("scale down", Some(removed), async |week| {
+        week.scale_down(removed).await
     })
     .await;
     week.step("scale up", None, Week::scale_up).await;
-    week.step("restart services", None, async |it| {
-        it.restart_services().await
+    week.step("restart services", None, async |week| {
+        week.restart_services().await
     })
     .await;
-    week.step("upgrade", Some(down), async |it| {
-        it.upgrade_without(down).await
+    week.step("upgrade", Some(down), async |week| {
+        week.upgrade_without(down).await
     })
     .await;
     week.check_monitoring();
@@ -83,7 +85,7 @@ impl Week {
             prometheus,
             database,
         };
-        week.settle().await;
+        week.wait_stable().await;
         // The fencer has no emptyDir, but its fence agents need temporary files.
         let python = "/usr/bin/python3 -c __import__('tempfile').mkdtemp()";
         week.world
@@ -96,13 +98,13 @@ impl Week {
 
     /// Does `work`, which takes at most the node `down` away, and checks that it did no harm.
     async fn step(&mut self, name: &str, down: Option<&Node>, work: impl AsyncFnOnce(&mut Self)) {
-        let (began, down) = (Instant::now(), down.map(|it| it.name()));
+        let (began, down) = (Instant::now(), down.map(|node| node.name()));
         let name = format!("{name} {}", down.unwrap_or_default());
         let marks = MarkCounter::start(&self.world);
         let connections = self.connect_all_but(down).await;
         work(self).await;
-        self.settle().await;
-        marks.assert_at_most(&self.world, down.map(|it| (it, 1)).as_slice());
+        self.wait_stable().await;
+        marks.assert_at_most(&self.world, down.map(|name| (name, 1)).as_slice());
         for node in NODES {
             assert_eq!(
                 self.bmcs.take_command(node),
@@ -120,7 +122,12 @@ impl Week {
 
     /// Connects each node that stays up to the pod on each of them.
     async fn connect_all_but(&self, down: Option<&str>) -> Vec<TcpStream> {
-        let up = || self.world.nodes.iter().filter(|it| Some(it.name()) != down);
+        let up = || {
+            self.world
+                .nodes
+                .iter()
+                .filter(|node| Some(node.name()) != down)
+        };
         let mut connections = Vec::new();
         for server in up() {
             let server = echo::address(&self.world, server).await;
@@ -148,7 +155,7 @@ impl Week {
         rolled_out.await.unwrap();
     }
 
-    async fn settle(&mut self) {
+    async fn wait_stable(&mut self) {
         self.wait_daemon_sets(0).await;
         self.world
             .kubectl(&format!("-n {NAMESPACE} rollout status deployment"))
@@ -158,7 +165,7 @@ impl Week {
         let places = Vec::from_iter(pods.into_iter().filter_map(|pod| pod.spec?.node_name));
         self.world
             .nodes
-            .sort_by_key(|node| !places.iter().any(|it| it == node.name()));
+            .sort_by_key(|node| !places.iter().any(|host| host == node.name()));
         self.world.wait_healthy().await;
         self.database.wait_ready(None).await;
     }
@@ -198,7 +205,7 @@ impl Week {
         self.bmcs.report(name, false);
         sleep(Duration::from_secs(20)).await;
         self.world.kubectl(&format!("delete node {name}")).await;
-        self.world.nodes.retain(|it| it.name() != name);
+        self.world.nodes.retain(|node| node.name() != name);
     }
 
     async fn scale_up(&mut self) {
@@ -266,11 +273,11 @@ impl Week {
     }
 
     async fn blocked_rollouts(&self) -> Vec<Value> {
-        let findings = ask::as_admin(&self.world, &["doctor", "-o", "json"]).await;
+        let findings = plugin::admin_output(&self.world, &["doctor", "-o", "json"]).await;
         let findings: Value = serde_json::from_str(&findings).unwrap();
         let checks = findings["checks"].as_array().unwrap().iter();
         checks
-            .filter(|it| it["name"] == "rollout")
+            .filter(|check| check["name"] == "rollout")
             .cloned()
             .collect()
     }
@@ -291,8 +298,11 @@ impl Week {
     /// The week has used up no budget: the database moves, and a waiting client is released.
     async fn crash(&self) {
         let (_, name) = self.database.wait_ready(None).await;
-        let (dead, others): (Vec<_>, Vec<_>) =
-            self.world.nodes.iter().partition(|it| it.name() == name);
+        let (dead, others): (Vec<_>, Vec<_>) = self
+            .world
+            .nodes
+            .iter()
+            .partition(|node| node.name() == name);
         let server = echo::address(&self.world, dead[0]).await;
         let mut connection = echo::connect(others[0], server).unwrap();
         let began = Instant::now();

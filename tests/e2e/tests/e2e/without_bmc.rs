@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 const GUIDE: &str = include_str!("../../../../docs/operate/without-bmc.md");
 /// From a crash to a Ready replacement, at the median.
-const BAR: Duration = Duration::from_secs(10);
+const FAILOVER_WITHIN: Duration = Duration::from_secs(10);
 
 /// Three workers, so that none fails a third time, which swimlet would mark later.
 pub(crate) async fn cluster() -> World {
@@ -22,7 +22,7 @@ pub(crate) async fn cluster() -> World {
 }
 
 fn recipe(name: &str) -> Value {
-    recipes().find(|it| it["name"] == name).unwrap()
+    recipes().find(|recipe| recipe["name"] == name).unwrap()
 }
 
 fn recipes() -> impl Iterator<Item = Value> {
@@ -33,7 +33,7 @@ fn recipes() -> impl Iterator<Item = Value> {
 
 /// The API server accepts every recipe, and rejects incomplete ones and credentials in a URL. The
 /// policies select no node, so the fencer sends no request.
-pub(crate) async fn validation(world: World) -> World {
+pub(crate) async fn recipes_are_valid(world: World) -> World {
     let try_apply = async |method| {
         let policy = fencing::policy(&["no-such-node"], method, "Observe", "Never");
         world.apply(&policy).await
@@ -42,7 +42,7 @@ pub(crate) async fn validation(world: World) -> World {
         try_apply(method).await.unwrap();
     }
     let with_password = json!("https://admin:secret@plug.invalid");
-    for (name, pointer, value, words) in [
+    for (name, pointer, value, phrase) in [
         ("shelly", "/type", json!("Proxmox"), "proxmox must be set"),
         ("proxmox", "/type", json!("HTTP"), "http must be set"),
         (
@@ -62,16 +62,16 @@ pub(crate) async fn validation(world: World) -> World {
         let mut method = recipe(name);
         *method.pointer_mut(pointer).unwrap() = value;
         let error = format!("{:#}", try_apply(method).await.unwrap_err());
-        assert!(error.contains(words), "{error}");
+        assert!(error.contains(phrase), "{error}");
     }
-    for (field, words) in [
+    for (field, phrase) in [
         ("powerOff", "needs powerOff"),
         ("secretName", "needs a secretName"),
     ] {
         let mut method = recipe("shelly");
         method["http"].as_object_mut().unwrap().remove(field);
         let error = format!("{:#}", try_apply(method).await.unwrap_err());
-        assert!(error.contains(words), "{error}");
+        assert!(error.contains(phrase), "{error}");
     }
     let delete = "delete nodelivenesspolicy workers";
     world.kubectl(delete).await;
@@ -85,7 +85,7 @@ pub(crate) async fn crashes(world: World) -> World {
     let bmcs = Bmcs::start(
         &host,
         8443,
-        workers.iter().map(|it| (*it).to_owned()).collect(),
+        workers.iter().map(|name| (*name).to_owned()).collect(),
     )
     .await;
     bmcs.start_vendors().await;
@@ -105,7 +105,10 @@ pub(crate) async fn crashes(world: World) -> World {
         }
     })
     .await;
-    assert!(medians.iter().all(|it| *it <= BAR), "{medians:.1?}");
+    assert!(
+        medians.iter().all(|median| *median <= FAILOVER_WITHIN),
+        "{medians:.1?}"
+    );
     world
 }
 
@@ -124,7 +127,7 @@ async fn crash_each(world: &World, bmcs: &Bmcs, method: &str) -> Vec<Duration> {
         let is_schedulable = async || {
             let spec = world.node(node.name()).await?.spec.unwrap_or_default();
             let mut taints = spec.taints.into_iter().flatten();
-            Ok((!taints.any(|it| it.key.starts_with("node.kubernetes.io/"))).then_some(()))
+            Ok((!taints.any(|taint| taint.key.starts_with("node.kubernetes.io/"))).then_some(()))
         };
         eventually(SOON, "the node to lose its taints", is_schedulable)
             .await

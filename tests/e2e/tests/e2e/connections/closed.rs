@@ -16,8 +16,10 @@ use swimlet_rig::{Node, Signal, eventually};
 use tokio::time::sleep;
 
 use super::{
-    ADDRESSES, SWEEPS, client_nodes, deploy, plugin, revive, wait_explained, wait_metric, workload,
+    ORDERED_ADDRESSES, SEVERAL_SWEEPS, client_nodes, deploy, power_on_and_end_order,
+    wait_explain_counts, wait_metric, workload,
 };
+use crate::plugin::admin_output;
 
 const CLEANER: [&str; 2] = ["/swimlet", "connection-cleaner"];
 
@@ -31,8 +33,8 @@ pub(crate) async fn crash(world: World) -> World {
     let clients = trial.wait_recovered().await;
     trial.affected.wait_closed().await;
     trial.healthy.assert_working().await;
-    wait_metric(client_nodes(&world), CLOSED_SOCKETS, |it| it > 0.0).await;
-    let page = wait_explained(&world, &node, "closed", clients.len()).await;
+    wait_metric(client_nodes(&world), CLOSED_SOCKETS, |closed| closed > 0.0).await;
+    let page = wait_explain_counts(&world, &node, "closed", clients.len()).await;
     assert!(!page.contains("would have closed"), "{page}");
     world
 }
@@ -41,28 +43,28 @@ pub(crate) async fn crash(world: World) -> World {
 pub(crate) async fn timed_crashes(world: World) -> World {
     let workload = workload(&world).await;
     let (mut after_crash, mut after_mark) = (Vec::new(), Vec::new());
-    for node in (0..3).map(|it| world.victim(it)) {
+    for node in (0..3).map(|index| world.victim(index)) {
         let trial = workload.connect(&world, node.name()).await;
         let crashed = cut_power(&node);
         let clients = trial.wait_recovered().await;
         // Five protocols, and two each of proxy modes, networks, routes and address families.
         assert_eq!(clients.len(), 80);
         let marked = time_until_mark(&world, &node, crashed);
-        let (took, client) = slowest(&clients, |it| it.unblocked(crashed));
+        let (took, client) = slowest(&clients, |client| client.unblocked(crashed));
         eprintln!(
             "crash at {crashed}: marked after {marked:.1?}, last client freed after {took:.1?}: {client:?}"
         );
         after_crash.push(took);
         after_mark.push(took.checked_sub(marked).expect("closed before the mark"));
         trial.affected.wait_closed().await;
-        revive(&world, &node).await;
+        power_on_and_end_order(&world, &node).await;
         trial.healthy.assert_working().await;
     }
-    for (times, bar) in [
+    for (times, limit) in [
         (after_mark, CLOSED_WITHIN),
         (after_crash, Duration::from_secs(8)),
     ] {
-        assert!(*median(&times).unwrap() <= bar, "{times:?}");
+        assert!(*median(&times).unwrap() <= limit, "{times:?}");
     }
     world
 }
@@ -70,31 +72,37 @@ pub(crate) async fn timed_crashes(world: World) -> World {
 /// The leader's node takes an API server with it. Until kube-proxy has caught up, a client that
 /// reconnects may reach the dead pod again.
 pub(crate) async fn leaders_node(mut world: World) -> World {
-    const BAR: Duration = Duration::from_secs(3);
+    const AFTER_KUBE_PROXY_MAX: Duration = Duration::from_secs(3);
     let (node, workers) = (world.leader().await, &world.nodes[3..]);
     let survivor = world
         .aggregator_nodes()
         .iter()
-        .find(|it| it.name() != node.name());
+        .find(|host| host.name() != node.name());
     let workload = deploy(&world, Protocol::ALL, survivor.unwrap(), workers).await;
     let trial = workload.connect(&world, node.name()).await;
     let crashed = cut_power(&node);
-    let routed = workers.iter().map(|it| last_routed(it, &trial.victim));
+    let routed = workers
+        .iter()
+        .map(|worker| wait_unrouted(worker, &trial.victim));
     let routed = futures::future::join_all(routed).await;
     let clients = trial.wait_recovered().await;
     for (worker, routed) in workers.iter().zip(routed) {
         let routed = routed.duration_since(crashed).unsigned_abs();
         let mut clients = clients.clone();
-        clients.retain(|it| it.app.ends_with(worker.name()));
-        let (freed, client) = slowest(&clients, |it| it.unblocked(crashed));
+        clients.retain(|client| client.app.ends_with(worker.name()));
+        let (freed, client) = slowest(&clients, |client| client.unblocked(crashed));
         let summary = format!(
             "crash at {crashed}: routed for {routed:.1?}, last client freed after {freed:.1?}: {client:?}"
         );
         // After its error, gRPC may wait out a backoff of its own.
-        clients.retain(|it| it.route == Route::ClusterIp && it.protocol != Protocol::Grpc);
-        let (served, client) = slowest(&clients, |it| it.reconnected(crashed));
+        clients
+            .retain(|client| client.route == Route::ClusterIp && client.protocol != Protocol::Grpc);
+        let (served, client) = slowest(&clients, |client| client.reconnected(crashed));
         eprintln!("{summary}\nlast client reconnected after {served:.1?}: {client:?}");
-        assert!(freed.max(served) <= routed + BAR, "{summary}");
+        assert!(
+            freed.max(served) <= routed + AFTER_KUBE_PROXY_MAX,
+            "{summary}"
+        );
     }
     trial.healthy.assert_working().await;
     world.reconnect().await;
@@ -113,18 +121,18 @@ pub(crate) async fn node_port(world: World) -> World {
     let trial = workload.connect_with(&world, node.name(), &outside).await;
     let crashed = cut_power(&node);
     let mut clients = trial.wait_recovered().await;
-    clients.retain(|it| it.route == Route::NodePort);
+    clients.retain(|client| client.route == Route::NodePort);
     let times = clients
         .iter()
-        .map(|it| (it.protocol, it.reconnected(crashed).unwrap()));
+        .map(|client| (client.protocol, client.reconnected(crashed).unwrap()));
     eprintln!("outside clients reconnected: {:.1?}", Vec::from_iter(times));
     assert_eq!(clients.len(), 20);
     let deleted = r#"swimlet_cleaner_closed_total{kind="conntrack",mode="enforce"}"#;
-    wait_metric(client_nodes(&world), deleted, |it| it >= 10.0).await;
+    wait_metric(client_nodes(&world), deleted, |count| count >= 10.0).await;
     for (app, _) in outside {
         app.stop().await;
     }
-    revive(&world, &node).await;
+    power_on_and_end_order(&world, &node).await;
     trial.healthy.assert_working().await;
     world
 }
@@ -148,14 +156,17 @@ pub(crate) async fn pod_deleted(world: World) -> World {
     pods.delete(&trial.victim.name, &force).await.unwrap();
     trial.wait_recovered().await;
     trial.affected.wait_closed().await;
-    wait_metric(world.aggregator_nodes(), ADDRESSES, |it| it > 0.0).await;
-    sleep(SWEEPS).await;
+    wait_metric(world.aggregator_nodes(), ORDERED_ADDRESSES, |addresses| {
+        addresses > 0.0
+    })
+    .await;
+    sleep(SEVERAL_SWEEPS).await;
     assert_eq!(
         server.aborted().await,
         0,
         "accepted connections were closed"
     );
-    revive(&world, &node).await;
+    power_on_and_end_order(&world, &node).await;
     trial.healthy.assert_working().await;
     world
 }
@@ -166,10 +177,13 @@ pub(crate) async fn node_deleted(world: World) -> World {
     let trial = workload(&world).await.connect(&world, node.name()).await;
     signal_cleaners(&world, Signal::STOP);
     world.cut_power(&node);
-    wait_metric(&world.nodes[..1], ADDRESSES, |addresses| addresses > 0.0).await;
+    wait_metric(&world.nodes[..1], ORDERED_ADDRESSES, |addresses| {
+        addresses > 0.0
+    })
+    .await;
     let delete = ["delete", "node", node.name()];
     world.kubectl(&delete).await;
-    sleep(SWEEPS).await;
+    sleep(SEVERAL_SWEEPS).await;
     trial.affected.assert_open().await;
     signal_cleaners(&world, Signal::CONT);
     trial.affected.wait_closed().await;
@@ -178,7 +192,7 @@ pub(crate) async fn node_deleted(world: World) -> World {
 }
 
 /// The cleaners miss the first leader's order, and get it from the next one.
-pub(crate) async fn new_leader(world: World) -> World {
+pub(crate) async fn leader_changes(world: World) -> World {
     let (node, leader) = (world.victim(2), world.leader().await);
     let trial = workload(&world).await.connect(&world, node.name()).await;
     signal_cleaners(&world, Signal::STOP);
@@ -190,19 +204,26 @@ pub(crate) async fn new_leader(world: World) -> World {
     assert_ne!(world.leader().await.name(), leader.name());
     trial.wait_recovered().await;
     trial.affected.wait_closed().await;
-    wait_metric(world.aggregator_nodes(), ADDRESSES, |it| it > 0.0).await;
+    wait_metric(world.aggregator_nodes(), ORDERED_ADDRESSES, |addresses| {
+        addresses > 0.0
+    })
+    .await;
     world.start_member(Role::Aggregator, &leader).await;
-    revive(&world, &node).await;
+    power_on_and_end_order(&world, &node).await;
     trial.healthy.assert_working().await;
     world
 }
 
 async fn wait_for_doctor(world: &World) {
     let is_healthy = async || {
-        let found: Value = serde_json::from_str(&plugin(world, &["doctor", "-o", "json"]).await)?;
-        let mut checks = found["checks"].as_array().into_iter().flatten();
-        let check = checks.find(|it| it["name"] == "connection cleaner");
-        ensure!(check.is_some_and(|it| it["health"] == "fine"), "{found:#}");
+        let report: Value =
+            serde_json::from_str(&admin_output(world, &["doctor", "-o", "json"]).await)?;
+        let mut checks = report["checks"].as_array().into_iter().flatten();
+        let check = checks.find(|check| check["name"] == "connection cleaner");
+        ensure!(
+            check.is_some_and(|check| check["health"] == "fine"),
+            "{report:#}"
+        );
         Ok(Some(()))
     };
     eventually(SOON, "doctor to pass the cleaners", is_healthy)
@@ -213,13 +234,13 @@ async fn wait_for_doctor(world: &World) {
 fn slowest(clients: &[Client], time: impl Fn(&Client) -> Option<Duration>) -> (Duration, &Client) {
     let times = clients
         .iter()
-        .map(|it| (time(it).expect("it recovered after the crash"), it));
+        .map(|client| (time(client).expect("it recovered after the crash"), client));
     times.max_by_key(|(time, _)| *time).unwrap()
 }
 
 fn time_until_mark(world: &World, node: &Node, crashed: Timestamp) -> Duration {
     let mut writes = world.node_and_pod_writes().into_iter();
-    let mark = writes.rfind(|it| it.name == node.name() && it.code == 200);
+    let mark = writes.rfind(|write| write.name == node.name() && write.code == 200);
     mark.unwrap()
         .received
         .duration_since(crashed)
@@ -228,7 +249,7 @@ fn time_until_mark(world: &World, node: &Node, crashed: Timestamp) -> Duration {
 }
 
 /// Waits until kube-proxy on `node` has no rule for `server`, and returns when it last had one.
-async fn last_routed(node: &Node, server: &App) -> Timestamp {
+async fn wait_unrouted(node: &Node, server: &App) -> Timestamp {
     // Only jumps count: the chain of a removed endpoint may linger.
     const RULES: &str = "{ iptables-save -t nat; ip6tables-save -t nat; } | grep -e '-j KUBE-SEP'; \
         for family in ip ip6; do nft list table $family kube-proxy; done | grep numgen; true";
@@ -239,7 +260,7 @@ async fn last_routed(node: &Node, server: &App) -> Timestamp {
         if server
             .addresses
             .iter()
-            .any(|it| rules.contains(&it.to_string()))
+            .any(|address| rules.contains(&address.to_string()))
         {
             last = Some(now);
             return Ok(None);

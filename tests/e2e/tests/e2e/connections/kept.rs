@@ -8,16 +8,19 @@ use swimlet_e2e::{SOON, World};
 use swimlet_rig::{Node, consistently, eventually, output_of};
 use tokio::time::sleep;
 
-use super::{ADDRESSES, SWEEPS, client_nodes, revive, wait_explained, wait_metric, workload};
+use super::{
+    ORDERED_ADDRESSES, SEVERAL_SWEEPS, client_nodes, power_on_and_end_order, wait_explain_counts,
+    wait_metric, workload,
+};
 
 /// The chart's default mode only counts. This also shows that the clients hang without the cleaner.
 pub(crate) async fn observe_mode(world: World) -> World {
     let (node, trial) = connect(&world, 0).await;
     world.cut_power(&node);
     let counted = r#"swimlet_cleaner_closed_total{kind="socket",mode="observe"}"#;
-    wait_metric(client_nodes(&world), counted, |it| it > 0.0).await;
-    wait_explained(&world, &node, "would have closed", 80).await;
-    sleep(SWEEPS).await;
+    wait_metric(client_nodes(&world), counted, |count| count > 0.0).await;
+    wait_explain_counts(&world, &node, "would have closed", 80).await;
+    sleep(SEVERAL_SWEEPS).await;
     trial.assert_nothing_closed().await;
     world
 }
@@ -27,8 +30,8 @@ pub(crate) async fn dead_kubelet(world: World) -> World {
     let (node, trial) = connect(&world, 0).await;
     node.kubelet().kill().unwrap();
     wait_unknown(&world, &node).await;
-    no_order_for(&world, SWEEPS).await;
-    assert_unharmed(&trial).await;
+    assert_no_order_for(&world, SEVERAL_SWEEPS).await;
+    assert_all_connections_work(&trial).await;
     node.restart_kubelet().unwrap();
     world.wait_healthy().await;
     world
@@ -63,15 +66,15 @@ pub(crate) async fn reused_address(world: World) -> World {
     reroute("add");
     let early = Pool::open("early", 16, &workload.clients, addresses, heir).await;
     world.cut_power(&node);
-    wait_metric(client_nodes(&world), ADDRESSES, |it| it > 0.0).await;
+    wait_metric(client_nodes(&world), ORDERED_ADDRESSES, |count| count > 0.0).await;
     let late = Pool::open("late", 16, &workload.clients, addresses, heir).await;
     trial.affected.wait_closed().await;
-    sleep(SWEEPS).await;
+    sleep(SEVERAL_SWEEPS).await;
     for pool in [&early, &late, &trial.healthy] {
         pool.assert_working().await;
     }
     reroute("del");
-    revive(&world, &node).await;
+    power_on_and_end_order(&world, &node).await;
     world
 }
 
@@ -81,13 +84,14 @@ async fn connect(world: &World, victim: usize) -> (Node, Trial) {
     (node, trial)
 }
 
-async fn assert_unharmed(trial: &Trial) {
+async fn assert_all_connections_work(trial: &Trial) {
     trial.affected.assert_working().await;
     trial.assert_nothing_closed().await;
 }
 
-async fn no_order_for(world: &World, duration: Duration) {
-    let has_none = async || Ok(cleaner_metric(&client_nodes(world)[0], ADDRESSES).await? == 0.0);
+async fn assert_no_order_for(world: &World, duration: Duration) {
+    let has_none =
+        async || Ok(cleaner_metric(&client_nodes(world)[0], ORDERED_ADDRESSES).await? == 0.0);
     consistently(duration, "a cleaner without orders", has_none)
         .await
         .unwrap();

@@ -81,7 +81,8 @@ pub(crate) async fn device_reports_on(world: World) -> World {
     node.link_down().unwrap();
     world.wait_endpoint(&node, false).await;
     for account in ["swimlet-viewer", "swimlet-agent"] {
-        let response = claim_off(&world, account, node.name(), &before.uid().unwrap()).await;
+        let response =
+            report_power_off_as(&world, account, node.name(), &before.uid().unwrap()).await;
         assert!(response.contains(" 403 "), "{account}: {response}");
     }
     stays_unchanged(cut + Duration::from_secs(20)).await;
@@ -137,7 +138,7 @@ async fn set_policy(world: &World, bmcs: &Bmcs, delay_s: u32) {
 }
 
 /// Sends the fencer's report to the leader with the token of another account, and returns the response.
-async fn claim_off(world: &World, account: &str, node: &str, uid: &str) -> String {
+async fn report_power_off_as(world: &World, account: &str, node: &str, uid: &str) -> String {
     const SEND: &str = r#"exec 3<>/dev/tcp/127.0.0.1/10273; printf %s "$0" >&3; cat <&3"#;
     let create = format!("-n {NAMESPACE} create token {account} --audience=swimlet");
     let token = world.kubectl(&create).await;

@@ -49,17 +49,23 @@ pub(super) async fn create(world: &World) {
     let terms = json!({"nodeSelectorTerms": [hostnames("In", &[VICTIM])]});
     local[0]["spec"]["nodeAffinity"] = json!({"required": terms});
     let workloads = [
-        deployment("single", 1, idle()),
-        deployment("spread", 2, idle()),
+        deployment("single", 1, idle_pod()),
+        deployment("spread", 2, idle_pod()),
         service("spread", true),
-        deployment("attached", 1, mounting("attached")),
-        deployment("local", 1, mounting("local")),
-        deployment("guarded", 1, tolerating(5, idle())),
-        elected(30),
+        deployment("attached", 1, pod_with_volume("attached")),
+        deployment("local", 1, pod_with_volume("local")),
+        deployment("guarded", 1, with_toleration(5, idle_pod())),
+        elected_deployment(30),
     ];
     apply(
         world,
-        &[&local[..], &bound_claim("attached"), &workloads, &guard()].concat(),
+        &[
+            &local[..],
+            &bound_claim("attached"),
+            &workloads,
+            &webhook_objects(),
+        ]
+        .concat(),
     )
     .await;
 }
@@ -71,14 +77,14 @@ pub(super) async fn apply_other_changes(world: &World) {
         .await;
     let changed = [
         service("spread", false),
-        elected(15),
-        deployment("local", 1, mounting("moved")),
+        elected_deployment(15),
+        deployment("local", 1, pod_with_volume("moved")),
     ];
     apply(world, &[&bound_claim("moved")[..], &changed].concat()).await;
 }
 
 /// Restarts all workloads, with the first replica and the leader on the victim.
-pub(super) async fn place(world: &World) {
+pub(super) async fn move_to_victim(world: &World) {
     world.kubectl(&format!("cordon {SPARE}")).await;
     world.kubectl("delete pods -l app!=guarded").await;
     world.kubectl("delete leases --all").await;
@@ -88,10 +94,10 @@ pub(super) async fn place(world: &World) {
             Workload::named(world, "elected").pods().await?,
         );
         ensure!(
-            pods.iter().any(|it| holder.starts_with(&it.name_any())),
+            pods.iter().any(|pod| holder.starts_with(&pod.name_any())),
             "the Lease holder {holder} is not a current pod"
         );
-        admit(world).await.map(Some)
+        dry_run_through_webhook(world).await.map(Some)
     };
     eventually(2 * SOON, "the leader and the webhook", is_placed)
         .await
@@ -113,12 +119,15 @@ pub(super) async fn place(world: &World) {
 pub(super) async fn lease_holder(world: &World) -> Result<String> {
     let leases = Api::<Lease>::default_namespaced(world.client.clone());
     let lease = leases.get("elected").await?.spec;
-    lease.and_then(|it| it.holder_identity).context("no holder")
+    lease
+        .and_then(|spec| spec.holder_identity)
+        .context("no holder")
 }
 
 /// Sends a pod through the webhook as a dry run.
-pub(super) async fn admit(world: &World) -> Result<Pod> {
-    let pod = json!({"metadata": {"name": "probe", "labels": {"app": "guarded"}}, "spec": idle()});
+pub(super) async fn dry_run_through_webhook(world: &World) -> Result<Pod> {
+    let pod =
+        json!({"metadata": {"name": "probe", "labels": {"app": "guarded"}}, "spec": idle_pod()});
     let params = PostParams {
         dry_run: true,
         field_manager: None,
@@ -147,26 +156,26 @@ fn service(name: &str, publishes_unready: bool) -> Value {
     }})
 }
 
-fn idle() -> Value {
+fn idle_pod() -> Value {
     json!({"containers": [{"name": "main", "image": BUSYBOX_IMAGE}]})
 }
 
-fn tolerating(seconds: u32, mut pod: Value) -> Value {
+fn with_toleration(seconds: u32, mut pod: Value) -> Value {
     pod["tolerations"] = json!([{"key": "node.kubernetes.io/unreachable", "operator": "Exists",
         "effect": "NoExecute", "tolerationSeconds": seconds}]);
     pod
 }
 
 /// The short toleration shows that an eviction does not move the volume.
-fn mounting(claim: &str) -> Value {
-    let mut pod = tolerating(5, idle());
+fn pod_with_volume(claim: &str) -> Value {
+    let mut pod = with_toleration(5, idle_pod());
     pod["volumes"] = json!([{"name": "data", "persistentVolumeClaim": {"claimName": claim}}]);
     pod["containers"][0]["volumeMounts"] = json!([{"name": "data", "mountPath": "/data"}]);
     pod
 }
 
 /// Two candidates that use client-go's leader election: controller managers with one idle controller.
-fn elected(lease_s: u32) -> Value {
+fn elected_deployment(lease_s: u32) -> Value {
     let program = Component::ControllerManager.command().unwrap();
     let program = std::fs::canonicalize(program.get_program()).unwrap();
     let (mut volumes, mut mounts) = host_programs();
@@ -185,7 +194,7 @@ fn elected(lease_s: u32) -> Value {
 }
 
 /// A fail-closed webhook for the pods of `guarded`, whose only backend is evicted later than they are.
-fn guard() -> [Value; 3] {
+fn webhook_objects() -> [Value; 3] {
     let key = rcgen::generate_simple_self_signed(["guard.default.svc".to_owned()]).unwrap();
     let (volumes, mounts) = host_programs();
     let pod = json!({"volumes": volumes, "containers": [{
@@ -206,7 +215,7 @@ fn guard() -> [Value; 3] {
         }],
     });
     [
-        deployment("guard", 1, tolerating(15, pod)),
+        deployment("guard", 1, with_toleration(15, pod)),
         service("guard", false),
         configuration,
     ]

@@ -92,7 +92,7 @@ async fn discover(pods: Api<Pod>, file: PathBuf) -> std::io::Result<()> {
 fn target(pod: &Pod) -> Option<Value> {
     let (spec, status) = (pod.spec.as_ref()?, pod.status.as_ref()?);
     let mut ports = spec.containers.first()?.ports.iter().flatten();
-    let port = ports.find(|it| it.name.as_deref() == Some("admin"))?;
+    let port = ports.find(|port| port.name.as_deref() == Some("admin"))?;
     let address = format!("{}:{}", status.pod_ip.as_ref()?, port.container_port);
     let mut labels = json!({
         "__meta_kubernetes_pod_name": pod.name_any(),

@@ -1,5 +1,5 @@
-//! A scaled-down relaxed regime (grace period 90 s, Leases of 48 s), and the unsafe combination of slow
-//! Leases with a short grace period.
+//! Slow Leases with shortened durations (48 s, and a grace period of 90 s), and slow Leases under a grace
+//! period that is too short for them.
 
 use std::time::Duration;
 
@@ -7,22 +7,22 @@ use swimlet_e2e::{MarkCounter, Mode, Release, Setup, World};
 use swimlet_rig::{AuditEvent, Node, NodeSpec, eventually};
 use tokio::time::Instant;
 
-/// `--node-monitor-grace-period`, and time for the controller's next check.
-const GRACE: Duration = Duration::from_secs(90);
-const GIVEN_UP: Duration = Duration::from_secs(130);
+const GRACE_PERIOD: Duration = Duration::from_secs(90);
+/// The grace period, and time for the controller manager's next check.
+const DEADLINE: Duration = Duration::from_secs(130);
 
 pub(crate) async fn with_slow_leases() -> World {
-    let setup = Setup::new(6, 0).leases(Duration::from_secs(48), GRACE);
+    let setup = Setup::new(6, 0).leases(Duration::from_secs(48), GRACE_PERIOD);
     World::start(setup, Mode::Enforce).await
 }
 
 /// swimlet marks dead nodes, with and without an agent.
-pub(crate) async fn relaxed(world: World) -> World {
+pub(crate) async fn failures_are_marked(world: World) -> World {
     // A node that never had an agent, and keeps Kubernetes' default Lease.
     let mut spec = NodeSpec::new("virtual");
     spec.labels.insert("type".into(), "virtual-kubelet".into());
-    let alone = world.control_plane.add_nodes(&[spec]).await.unwrap();
-    let alone = alone[0].clone();
+    let agentless = world.control_plane.add_nodes(&[spec]).await.unwrap();
+    let agentless = agentless[0].clone();
     wait_metric(&world, "swimlet_regime{regime=\"relaxed\"}").await;
     let [victim, without_kubelet] = [0, 1].map(|from_last| world.victim(from_last));
 
@@ -32,47 +32,64 @@ pub(crate) async fn relaxed(world: World) -> World {
     let began = Instant::now();
     without_kubelet.kubelet().kill().unwrap();
     // Its renewal interval is known after three live reads, one renewal apart.
-    let looks = || {
-        let is_live = |it: &AuditEvent| !it.uri.contains("resourceVersion=0");
+    let live_reads = || {
+        let is_live = |request: &AuditEvent| !request.uri.contains("resourceVersion=0");
         world
-            .swimlet_requests(|it| it.resource == "leases" && it.name == "virtual" && is_live(it))
+            .swimlet_requests(|request| {
+                request.resource == "leases" && request.name == "virtual" && is_live(request)
+            })
             .len()
     };
-    eventually(GIVEN_UP, "its Lease to be looked at", async || {
-        Ok((looks() >= 4).then_some(()))
+    eventually(DEADLINE, "live reads of its Lease", async || {
+        Ok((live_reads() >= 4).then_some(()))
     })
     .await
     .unwrap();
-    world.cut_power(&alone);
-    let ready = eventually(GIVEN_UP, "the silent node to be written", async || {
-        let ready = world.ready_condition("virtual").await?;
-        Ok((ready.status == "Unknown").then_some(ready))
-    });
+    world.cut_power(&agentless);
+    let ready = eventually(
+        DEADLINE,
+        "the node without an agent to be marked",
+        async || {
+            let ready = world.ready_condition("virtual").await?;
+            Ok((ready.status == "Unknown").then_some(ready))
+        },
+    );
     let ready = ready.await.unwrap();
     assert_eq!(
         ready.reason.as_deref(),
         Some("HeartbeatExpired"),
         "{ready:?}"
     );
-    written_in_its_time(&world, &without_kubelet, began, "KubeletUnresponsive").await;
+    assert_marked_after_default_grace_period(
+        &world,
+        &without_kubelet,
+        began,
+        "KubeletUnresponsive",
+    )
+    .await;
     let once = [victim.name(), without_kubelet.name(), "virtual"];
     marks.assert_at_most(&world, &once.map(|name| (name, 1)));
-    renewals_are_slower(&world, world.nodes[0].name(), "virtual");
+    assert_renewals_are_slower(&world, world.nodes[0].name(), "virtual");
     world
 }
 
 /// Scenario 14: the node is alive, but its heartbeats stopped at `began`. It is marked with a distinct reason,
 /// and no sooner than Kubernetes would mark it with default settings.
-async fn written_in_its_time(world: &World, node: &Node, began: Instant, reason: &str) {
-    const IN_TREE: Duration = Duration::from_secs(50);
-    let ready = eventually(GIVEN_UP, reason, async || {
+async fn assert_marked_after_default_grace_period(
+    world: &World,
+    node: &Node,
+    began: Instant,
+    reason: &str,
+) {
+    const DEFAULT_GRACE_PERIOD: Duration = Duration::from_secs(50);
+    let ready = eventually(DEADLINE, reason, async || {
         let ready = world.ready_condition(node.name()).await?;
         Ok((ready.status == "Unknown").then_some(ready))
     });
     let found = ready.await.unwrap().reason;
     assert_eq!(found.as_deref(), Some(reason), "{}", node.name());
     let after = began.elapsed();
-    assert!(after >= IN_TREE, "{reason} after {after:?}");
+    assert!(after >= DEFAULT_GRACE_PERIOD, "{reason} after {after:?}");
 }
 
 /// Three nodes that opt out of an agent, and whose Leases are slower than the grace period allows.
@@ -88,7 +105,7 @@ pub(crate) async fn with_unsafe_leases() -> World {
 }
 
 /// Scenario 35: the aggregators detect unsafe Lease settings without any agent.
-pub(crate) async fn unsafe_leases(world: World) -> World {
+pub(crate) async fn unsafe_leases_are_reported(world: World) -> World {
     wait_metric(&world, "swimlet_unsafe_leases").await;
     let event = world.wait_event("Lease", "swimlet-aggregator", "UnsafeLeases");
     let note = event.await.note.unwrap_or_default();
@@ -100,15 +117,15 @@ pub(crate) async fn unsafe_leases(world: World) -> World {
 
 /// Waits until all three aggregators show 1.
 async fn wait_metric(world: &World, metric: &str) {
-    eventually(GIVEN_UP, metric, async || {
+    eventually(DEADLINE, metric, async || {
         Ok(world.all_aggregators_report(metric).await?.then_some(()))
     })
     .await
     .unwrap();
 }
 
-/// Checks that relaxed Leases are renewed less often, by the shortest renewal interval in the audit log.
-fn renewals_are_slower(world: &World, slow: &str, usual: &str) {
+/// Checks that slow Leases are renewed less often, by the shortest renewal interval in the audit log.
+fn assert_renewals_are_slower(world: &World, slow: &str, usual: &str) {
     let shortest = |node: &str| {
         let audit = world.control_plane.audit().unwrap().into_iter();
         let renewals = audit.filter(|event| {

@@ -6,9 +6,11 @@ use serde_json::json;
 use swimlet_e2e::{NAMESPACE, SOON, World};
 use swimlet_rig::eventually;
 
+use crate::plugin::run_as_admin;
+
 /// Two nodes report `Ready=False` and fail during a pause. Kubernetes sets them Unknown and leaves
-/// their pods Ready. The operator finishes one, and the leader the other when the pause ends.
-pub(crate) async fn paused(world: World) -> World {
+/// their pods Ready. The operator marks the pods of one, and the leader those of the other when the pause ends.
+pub(crate) async fn pending_pods(world: World) -> World {
     let victims = [world.victim(0), world.victim(1)];
     let [first, second] = &victims;
     world.deploy_web_servers(&victims).await;
@@ -23,22 +25,22 @@ pub(crate) async fn paused(world: World) -> World {
         let ready = world.wait_ready(node.name(), "Unknown", None).await;
         assert_eq!(ready.reason.as_deref(), Some("NodeStatusUnknown"));
     }
-    wait_pending(&world, 2).await;
+    wait_pending_nodes(&world, 2).await;
     assert_eq!(world.nodes_with_ready_endpoints().await.unwrap().len(), 2);
-    let (_, page) = swimlet(&world, &["doctor"]).await;
-    assert!(page.contains("2 nodes marked, pods pending"), "{page}");
+    let (_, output) = run_as_admin(&world, &["doctor"]).await;
+    assert!(output.contains("2 nodes marked, pods pending"), "{output}");
 
-    let (success, page) = swimlet(&world, &["mark-pods", first.name()]).await;
-    assert!(success, "{page}");
+    let (success, output) = run_as_admin(&world, &["mark-pods", first.name()]).await;
+    assert!(success, "{output}");
     world.wait_endpoint(first, false).await;
-    wait_pending(&world, 1).await;
+    wait_pending_nodes(&world, 1).await;
     assert!(world.is_web_pod_ready(second).await.unwrap());
     let writes = world.node_and_pod_writes();
-    assert!(writes.is_empty(), "written during a pause: {writes:?}");
+    assert!(writes.is_empty(), "marked during a pause: {writes:?}");
 
     annotate_lease(&world, "swimlet.dev/pause-").await;
     world.wait_endpoint(second, false).await;
-    wait_pending(&world, 0).await;
+    wait_pending_nodes(&world, 0).await;
     assert_eq!(world.status_writes_to(second.name()), 0);
     for node in &victims {
         node.power_on().unwrap();
@@ -64,18 +66,11 @@ async fn report_not_ready(world: &World, name: &str) {
     nodes.patch_status(name, &params, &patch).await.unwrap();
 }
 
-async fn wait_pending(world: &World, nodes: u8) {
+async fn wait_pending_nodes(world: &World, nodes: u8) {
     eventually(SOON, &format!("{nodes} pending nodes"), async || {
         let gauge = world.metric_sum("swimlet_pods_pending_nodes").await;
         Ok(((gauge - f64::from(nodes)).abs() < 0.5).then_some(()))
     })
     .await
     .unwrap();
-}
-
-/// Runs the plugin as an admin. Returns whether it succeeded, and its output.
-pub(crate) async fn swimlet(world: &World, arguments: &[&str]) -> (bool, String) {
-    let output = world.plugin(arguments).await.output().await.unwrap();
-    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-    (output.status.success(), text)
 }

@@ -9,24 +9,24 @@ use swimlet_protocol::Role;
 use swimlet_rig::Signal;
 
 /// Long enough for three heartbeats, six election renewals and thirty probes of each node.
-const WATCHED: Duration = Duration::from_secs(30);
+const OBSERVED_FOR: Duration = Duration::from_secs(30);
 /// Longer than swimlet takes to mark a failed node, and shorter than Kubernetes' 40 to 50 s.
-const WELL_BEYOND_A_DETECTION: Duration = Duration::from_secs(20);
+const LONGER_THAN_A_DETECTION: Duration = Duration::from_secs(20);
 
 /// Steady state: no write to any Node or Pod, few writes in all, and no API request from an agent.
 pub(crate) async fn steady_state(world: World) -> World {
     let began = Timestamp::now();
     let heartbeat_requests = world.heartbeat_requests().len();
-    world.assert_no_writes_for(WATCHED).await;
+    world.assert_no_writes_for(OBSERVED_FOR).await;
     assert_eq!(world.heartbeat_requests().len(), heartbeat_requests);
-    let watched = began..began + WATCHED;
+    let watched = began..began + OBSERVED_FOR;
     let recent = world
-        .swimlet_requests(|it| is_write(it) && watched.contains(&it.received))
+        .swimlet_requests(|request| is_write(request) && watched.contains(&request.received))
         .len();
-    let rate = recent as f64 / WATCHED.as_secs_f64();
+    let rate = recent as f64 / OBSERVED_FOR.as_secs_f64();
     assert!(
         rate <= 0.6,
-        "{recent} writes in {WATCHED:?}: {rate} a second"
+        "{recent} writes in {OBSERVED_FOR:?}: {rate} a second"
     );
     // Agents send their token only to the kubelet, so a request of theirs would be anonymous.
     let audit = world.control_plane.audit().unwrap();
@@ -97,7 +97,7 @@ pub(crate) async fn agent_restart(world: World) -> World {
     world.wait_healthy().await;
 
     world.crash_member(Role::Agent, &node).await;
-    world.assert_no_writes_for(WELL_BEYOND_A_DETECTION).await;
+    world.assert_no_writes_for(LONGER_THAN_A_DETECTION).await;
     assert_eq!(
         world.ready_condition(node.name()).await.unwrap().status,
         "True"
@@ -114,12 +114,12 @@ pub(crate) async fn agent_restart(world: World) -> World {
 
 /// Scenario 31: a runtime upgrade stops the agent and the kubelet together. The host refuses connections, which shows
 /// that it is alive.
-pub(crate) async fn both_restart(world: World) -> World {
+pub(crate) async fn agent_and_kubelet_restart(world: World) -> World {
     let node = world.victim(1);
     let before = world.node_and_pod_writes().len();
     node.kubelet().kill().unwrap();
     world.signal(Role::Agent, &node, Signal::KILL);
-    world.assert_no_writes_for(WELL_BEYOND_A_DETECTION).await;
+    world.assert_no_writes_for(LONGER_THAN_A_DETECTION).await;
     node.restart_kubelet().unwrap();
     world.wait_healthy().await;
     assert_eq!(world.node_and_pod_writes().len(), before);

@@ -1,4 +1,4 @@
-//! What a new user meets: an early `doctor`, a firewall, a webhook on Nodes and a careless sync.
+//! `doctor` and `status` with common problems: an early `doctor`, a firewall, a webhook on Nodes and a careless sync.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ pub(crate) async fn cluster() -> World {
         world.apply(&object).await.unwrap();
     }
     let early_doctor = async {
-        let found = finds(&world, "aggregators", "the aggregator is starting").await;
+        let found = wait_doctor_check(&world, "aggregators", "the aggregator is starting").await;
         eprintln!("{found:#}");
         world
             .kubectl("delete validatingadmissionpolicybinding no-ca")
@@ -48,7 +48,7 @@ pub(crate) async fn cluster() -> World {
 
 pub(crate) async fn firewall(world: World) -> World {
     let marks = MarkCounter::start(&world);
-    let page = prints(&world, &User::Admin, "status", "State Working").await;
+    let page = wait_output(&world, &User::Admin, "status", "State Working").await;
     assert!(!page.contains("port-forward"), "{page}");
 
     for binding in [
@@ -61,7 +61,7 @@ pub(crate) async fn firewall(world: World) -> World {
     for node in world.aggregator_nodes() {
         node.block_remote_tcp(ADMIN_PORT).unwrap();
     }
-    let page = prints(
+    let page = wait_output(
         &world,
         &User::Admin,
         "status",
@@ -69,11 +69,11 @@ pub(crate) async fn firewall(world: World) -> World {
     )
     .await;
     assert!(page.contains("State Working: 0 of 5 nodes down"), "{page}");
-    let found = finds(&world, "aggregators", "through a port-forward").await;
+    let found = wait_doctor_check(&world, "aggregators", "through a port-forward").await;
     assert_eq!(found["health"], "fine");
 
     let anna = User::service_account("default", "anna");
-    let page = prints(&world, &anna, "status", "may not use a port-forward").await;
+    let page = wait_output(&world, &anna, "status", "may not use a port-forward").await;
     assert!(
         page.contains("State Unknown") && page.contains("allow TCP 10273"),
         "{page}"
@@ -94,7 +94,7 @@ pub(crate) async fn mutating_webhook(world: World) -> World {
     let pem = host.folder().join("webhook.pem");
     std::fs::write(&pem, key.cert.pem() + &key.signing_key.serialize_pem()).unwrap();
     let mut python = std::process::Command::new("/usr/bin/python3");
-    let script = include_str!("first_minutes/overcommit.py");
+    let script = include_str!("diagnostics/overcommit.py");
     python.args(["-c", script, &address, &port]).arg(pem);
     let _backend = host.spawn("overcommit", &python).unwrap();
     let mut configuration = json!({
@@ -109,16 +109,19 @@ pub(crate) async fn mutating_webhook(world: World) -> World {
         }],
     });
     world.apply(&configuration).await.unwrap();
-    let warning = finds(&world, "node webhooks", "overcommit/nodes.swimlet.test").await;
+    let warning = wait_doctor_check(&world, "node webhooks", "overcommit/nodes.swimlet.test").await;
 
     let node = world.victim(0);
     world.cut_power(&node);
     let denial = "swimlet may not change the metadata of a Node";
-    let page = prints(&world, &User::Admin, "status", denial).await;
+    let page = wait_output(&world, &User::Admin, "status", denial).await;
     assert!(page.contains("State Degraded"), "{page}");
     let explain = format!("explain {}", node.name());
-    eprintln!("{}", prints(&world, &User::Admin, &explain, denial).await);
-    let failure = finds(&world, "writes", denial).await;
+    eprintln!(
+        "{}",
+        wait_output(&world, &User::Admin, &explain, denial).await
+    );
+    let failure = wait_doctor_check(&world, "writes", denial).await;
     assert_eq!(failure["health"], "broken");
     assert_eq!(failure["next"], warning["next"]);
 
@@ -127,8 +130,8 @@ pub(crate) async fn mutating_webhook(world: World) -> World {
     configuration["webhooks"][0]["matchConditions"] = json!([condition]);
     world.apply(&configuration).await.unwrap();
     world.wait_marked(node.name()).await;
-    prints(&world, &User::Admin, "status", "Working: 1 of 5 nodes down").await;
-    let page = prints(&world, &User::Admin, "doctor", "ok writes").await;
+    wait_output(&world, &User::Admin, "status", "Working: 1 of 5 nodes down").await;
+    let page = wait_output(&world, &User::Admin, "doctor", "ok writes").await;
     assert!(!page.contains("node webhooks"), "{page}");
     world
         .kubectl("delete mutatingwebhookconfiguration overcommit")
@@ -137,15 +140,16 @@ pub(crate) async fn mutating_webhook(world: World) -> World {
     world
 }
 
-pub(crate) async fn accounts(world: World) -> World {
+pub(crate) async fn missing_binding_and_accounts(world: World) -> World {
     let marks = MarkCounter::start(&world);
     world
         .kubectl("delete clusterrolebinding swimlet-aggregator")
         .await;
-    let found = finds(&world, "bindings", "ClusterRoleBinding swimlet-aggregator").await;
+    let found =
+        wait_doctor_check(&world, "bindings", "ClusterRoleBinding swimlet-aggregator").await;
     assert!(found["next"].to_string().contains("helm upgrade"));
     world.helm_upgrade(&[]).await;
-    prints(&world, &User::Admin, "status", "State Working").await;
+    wait_output(&world, &User::Admin, "status", "State Working").await;
 
     let both = "swimlet-agent swimlet-aggregator";
     world
@@ -153,16 +157,16 @@ pub(crate) async fn accounts(world: World) -> World {
         .await;
     world.helm_upgrade(&[]).await;
     let replaced = "younger than their pods: swimlet-agent, swimlet-aggregator";
-    prints(&world, &User::Admin, "doctor", "FAILED service accounts").await;
-    let found = finds(&world, "service accounts", replaced).await;
+    wait_output(&world, &User::Admin, "doctor", "FAILED service accounts").await;
+    let found = wait_doctor_check(&world, "service accounts", replaced).await;
     // The tests' helpers expect the aggregators on the first three nodes.
     for node in world.nodes.iter().skip(world.aggregator_nodes().len()) {
         world.kubectl(&format!("cordon {}", node.name())).await;
     }
-    let (cure, _) = found["next"].as_str().unwrap().split_once('#').unwrap();
-    world.kubectl(cure["kubectl".len()..].trim()).await;
+    let (fix, _) = found["next"].as_str().unwrap().split_once('#').unwrap();
+    world.kubectl(fix["kubectl".len()..].trim()).await;
     eventually(5 * SOON, "the finding to clear", async || {
-        let page = plugin(&world, &User::Admin, "doctor").await?;
+        let page = plugin_output(&world, &User::Admin, "doctor").await?;
         ensure!(
             page.contains("is being renewed") && !page.contains("service accounts"),
             page
@@ -176,7 +180,7 @@ pub(crate) async fn accounts(world: World) -> World {
 }
 
 /// Returns what the plugin prints, without its line breaks.
-async fn plugin(world: &World, user: &User, line: &str) -> Result<String> {
+async fn plugin_output(world: &World, user: &User, line: &str) -> Result<String> {
     let mut command = Command::new(&Release::current().program);
     command.env_clear().args(line.split(' '));
     command.env("KUBECONFIG", world.control_plane.kubeconfig(user).await?);
@@ -184,24 +188,24 @@ async fn plugin(world: &World, user: &User, line: &str) -> Result<String> {
     Ok(Vec::from_iter(printed.split_whitespace()).join(" "))
 }
 
-/// Waits until the plugin prints `words`, and returns its output.
-async fn prints(world: &World, user: &User, line: &str, words: &str) -> String {
-    let page = eventually(2 * SOON, words, async || {
-        let page = plugin(world, user, line).await?;
-        ensure!(page.contains(words), page);
+/// Waits until the plugin prints `phrase`, and returns its output.
+async fn wait_output(world: &World, user: &User, line: &str, phrase: &str) -> String {
+    let page = eventually(2 * SOON, phrase, async || {
+        let page = plugin_output(world, user, line).await?;
+        ensure!(page.contains(phrase), page);
         Ok(Some(page))
     });
     page.await.unwrap()
 }
 
-/// Waits until `doctor` has a check of that name with `words` in its reason, and returns it.
-async fn finds(world: &World, name: &str, words: &str) -> Value {
-    let check = eventually(2 * SOON, words, async || {
-        let output = plugin(world, &User::Admin, "doctor -o json").await?;
+/// Waits until `doctor` has a check of that name with `phrase` in its reason, and returns it.
+async fn wait_doctor_check(world: &World, name: &str, phrase: &str) -> Value {
+    let check = eventually(2 * SOON, phrase, async || {
+        let output = plugin_output(world, &User::Admin, "doctor -o json").await?;
         let found: Value = serde_json::from_str(&output)?;
         let mut checks = found["checks"].as_array().unwrap().iter();
         let check = checks
-            .find(|check| check["name"] == name && check["reason"].to_string().contains(words));
+            .find(|check| check["name"] == name && check["reason"].to_string().contains(phrase));
         Ok(Some(check.with_context(|| format!("{found:#}"))?.clone()))
     });
     check.await.unwrap()

@@ -9,14 +9,14 @@ use swimlet_protocol::Role;
 use swimlet_rig::{Signal, eventually};
 
 /// An agent checks for a rejected certificate once a minute, and requests a new one within half a minute.
-const LATER: Duration = Duration::from_secs(180);
+const DEADLINE: Duration = Duration::from_secs(180);
 const CLOSED: &str = "swimlet_transport_total{what=\"links_closed_revoked\"}";
 const SIGNED: &str = "swimlet_transport_total{what=\"enrolments_signed\"}";
 const REFUSED: &str = "swimlet_transport_total{what=\"enrolments_refused\"}";
 
 /// An operator deletes the Node of a running machine, and its kubelet registers it again. The agent is disconnected,
 /// gets no certificate in between, and recovers by itself. No node is marked.
-pub(crate) async fn node_deleted_and_made_again(world: World) -> World {
+pub(crate) async fn node_deleted_and_recreated(world: World) -> World {
     let node = world.victim(0);
     let name = node.name();
     let before = world.node_and_pod_writes().len();
@@ -29,11 +29,15 @@ pub(crate) async fn node_deleted_and_made_again(world: World) -> World {
     // A running kubelet would stop the agent a minute later, when the pod is garbage-collected.
     node.kubelet().kill().unwrap();
     nodes.delete(name, &now).await.unwrap();
-    eventually(LATER, "the agent to be cut off, and refused", async || {
-        let is_cut_off = world.metric_sum(CLOSED).await > closed;
-        let is_refused = world.metric_sum(REFUSED).await > refused;
-        Ok((is_cut_off && is_refused).then_some(()))
-    })
+    eventually(
+        DEADLINE,
+        "the agent to be cut off, and refused",
+        async || {
+            let is_cut_off = world.metric_sum(CLOSED).await > closed;
+            let is_refused = world.metric_sum(REFUSED).await > refused;
+            Ok((is_cut_off && is_refused).then_some(()))
+        },
+    )
     .await
     .unwrap();
     world.pid(Role::Agent, &node).unwrap();
@@ -45,9 +49,11 @@ pub(crate) async fn node_deleted_and_made_again(world: World) -> World {
     }
     node.restart_kubelet().unwrap();
     world.wait_ready(name, "True", None).await;
-    eventually(LATER, "the agent to have a new certificate", async || {
-        Ok((world.metric_sum(SIGNED).await > signed).then_some(()))
-    })
+    eventually(
+        DEADLINE,
+        "the agent to have a new certificate",
+        async || Ok((world.metric_sum(SIGNED).await > signed).then_some(())),
+    )
     .await
     .unwrap();
     world.wait_healthy().await;

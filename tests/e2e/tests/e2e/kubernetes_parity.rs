@@ -19,9 +19,9 @@ use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use crate::leases_off;
-use crate::node_requests::requests_through;
-use crate::pending::swimlet;
-use crate::proof::{all_pass, create, during, occupy_priority_level, time_to_mark};
+use crate::node_requests::requests_through_node;
+use crate::plugin::run_as_admin;
+use crate::proof::{create, occupy_priority_level, time_to_mark, wait_all_passing, while_running};
 
 /// The kubelet's 50 s, and the time to notice its failure.
 const AFTER_GRACE_PERIOD: Range<Duration> = Duration::from_secs(50)..Duration::from_secs(70);
@@ -42,7 +42,7 @@ pub(crate) async fn three_hosts_hang(world: World) -> World {
     let (mark_counter, began) = (MarkCounter::start(&world), Instant::now());
     let nodes = [0, 1, 2].map(|index| world.victim(index));
     nodes.iter().for_each(|node| node.freeze());
-    are_marked(&world, &nodes, began, "it hung with two others").await;
+    assert_marked_after_grace_period(&world, &nodes, began, "it hung with two others").await;
     for node in &nodes {
         connect_to_kubelet(node).await.unwrap();
         node.thaw();
@@ -72,8 +72,13 @@ pub(crate) async fn three_nodes_lose_their_runtime(world: World) -> World {
     let [last, middle, first] = nodes.each_ref().map(|node| node.name());
     let cause =
         format!("on {first}, {middle}, {last}, the agent does not answer (kubelet port: refuses");
-    let marked = are_marked(&world, &nodes, began, "it lost its runtime with two others");
-    let ((), findings) = tokio::join!(marked, doctor_reports(&world, &cause));
+    let marked = assert_marked_after_grace_period(
+        &world,
+        &nodes,
+        began,
+        "it lost its runtime with two others",
+    );
+    let ((), findings) = tokio::join!(marked, wait_doctor_reports(&world, &cause));
     assert!(!findings.contains("must keep"), "{findings}");
     mark_counter.assert_at_most(&world, &nodes.each_ref().map(|node| (node.name(), 1)));
     world
@@ -82,17 +87,17 @@ pub(crate) async fn three_nodes_lose_their_runtime(world: World) -> World {
 /// The API server rejects all requests of one kubelet, except those for its Lease and its Node.
 pub(crate) async fn kubelet_is_throttled(world: World) -> World {
     let (mark_counter, node) = (MarkCounter::start(&world), world.victim(0));
-    let (name, requests) = (node.name(), requests_through(&world, &node));
+    let (name, requests) = (node.name(), requests_through_node(&world, &node));
     add_priority_level_with_one_seat(&world, &User::node(name)).await;
     let stays_ready = async {
-        is_throttled(&world, name).await;
+        wait_throttled(&world, name).await;
         let cause = format!("on {name}, only the proof check fails");
         let unmarked = mark_counter.assert_at_most_for(&world, THROTTLED_FOR, &[]);
-        tokio::join!(unmarked, doctor_reports(&world, &cause));
-        is_throttled(&world, name).await;
+        tokio::join!(unmarked, wait_doctor_reports(&world, &cause));
+        wait_throttled(&world, name).await;
     };
-    during(occupy_priority_level(&world, name), stays_ready).await;
-    let requests = requests_through(&world, &node) - requests;
+    while_running(occupy_priority_level(&world, name), stays_ready).await;
+    let requests = requests_through_node(&world, &node) - requests;
     eprintln!("a throttled kubelet got {requests} requests through its Node in {THROTTLED_FOR:?}");
     assert!(requests > 0, "the kubelet was not asked through its Node");
     assert_eq!(
@@ -109,7 +114,7 @@ pub(crate) async fn kubelet_is_throttled(world: World) -> World {
     })
     .await
     .unwrap();
-    all_pass(&world).await;
+    wait_all_passing(&world).await;
     mark_counter.assert_at_most(&world, &[]);
     world
 }
@@ -138,7 +143,7 @@ pub(crate) async fn crash_with_restored_agent_pods(world: World) -> World {
     let restored = agent_uids(&world).await;
     sets.create(&params, &as_in_a_backup(set)).await.unwrap();
     world.wait_healthy().await;
-    all_pass(&world).await;
+    wait_all_passing(&world).await;
     assert_eq!(agent_uids(&world).await, restored, "a pod was replaced");
 
     let began = Instant::now();
@@ -149,13 +154,18 @@ pub(crate) async fn crash_with_restored_agent_pods(world: World) -> World {
     world.wait_endpoint(&node, false).await;
     world.power_on_and_rejoin(&node).await;
     world.wait_endpoint(&node, true).await;
-    all_pass(&world).await;
+    wait_all_passing(&world).await;
     mark_counter.assert_at_most(&world, &[(node.name(), 1)]);
     world
 }
 
 /// Waits until swimlet has marked the nodes, and their pods have left the Service.
-async fn are_marked(world: &World, nodes: &[Node], began: Instant, after: &str) {
+async fn assert_marked_after_grace_period(
+    world: &World,
+    nodes: &[Node],
+    began: Instant,
+    after: &str,
+) {
     let marks = nodes
         .iter()
         .map(|node| time_to_mark(world, node, began, after));
@@ -171,9 +181,9 @@ async fn connect_to_kubelet(node: &Node) -> std::io::Result<TcpStream> {
 }
 
 /// Returns the first output of `doctor` that contains `text`.
-async fn doctor_reports(world: &World, text: &str) -> String {
+async fn wait_doctor_reports(world: &World, text: &str) -> String {
     let findings = eventually(2 * SOON, text, async || {
-        let (_, findings) = swimlet(world, &["doctor", "-o", "json"]).await;
+        let (_, findings) = run_as_admin(world, &["doctor", "-o", "json"]).await;
         anyhow::ensure!(findings.contains(text), "{findings}");
         Ok(Some(findings))
     });
@@ -217,7 +227,7 @@ async fn add_priority_level_with_one_seat(world: &World, user: &User) {
 }
 
 /// Waits until the kubelet's user gets 429 for Services, and checks that it can still read its Node.
-async fn is_throttled(world: &World, name: &str) {
+async fn wait_throttled(world: &World, name: &str) {
     let client = world.control_plane.client(&User::node(name)).await.unwrap();
     let services = Api::<Service>::all(client.clone());
     eventually(SOON, "429 for Services", async || {

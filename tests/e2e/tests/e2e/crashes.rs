@@ -8,13 +8,13 @@ use swimlet_e2e::{PowerLoss, SOON, World, median, ready_of, stable_fields};
 use swimlet_protocol::Role;
 use swimlet_rig::eventually;
 
-/// A node dies without a word: its link goes down, then its processes.
-pub(crate) async fn death(world: World) -> World {
+/// A node crashes: its link goes down, and then its processes end.
+pub(crate) async fn worker_crashes(world: World) -> World {
     let node = world.victim(0);
     let name = node.name().to_owned();
     world.deploy_web_servers(std::slice::from_ref(&node)).await;
     world.cut_power(&node);
-    // Read after the kubelet's last report, and seconds before swimlet's write.
+    // Read after the kubelet's last report, and seconds before swimlet's mark.
     let before = world.node(&name).await.unwrap();
     let heartbeat = ready_of(&before).unwrap().last_heartbeat_time;
     assert_eq!(ready_of(&before).unwrap().status, "True");
@@ -58,7 +58,7 @@ pub(crate) async fn death(world: World) -> World {
     world
         .wait_event("Pod", &format!("web-{name}"), "NodeNotReady")
         .await;
-    only_written(&world, &[&name]);
+    assert_only_marked(&world, &[&name]);
     world.power_on_and_rejoin(&node).await;
     world.wait_endpoint(&node, true).await;
     let reboot = json!({ "outcome": "failure", "enforced": true, "open": false });
@@ -67,7 +67,7 @@ pub(crate) async fn death(world: World) -> World {
 }
 
 /// The leader's node loses power. A follower takes over before the Lease expires and marks the node.
-pub(crate) async fn leaders_node_fails(world: World) -> World {
+pub(crate) async fn leaders_node_crashes(world: World) -> World {
     // The first node runs the only API server, so it must not be the one that fails.
     let first = &world.aggregator_nodes()[0];
     if world.leader().await.name() == first.name() {
@@ -86,13 +86,13 @@ pub(crate) async fn leaders_node_fails(world: World) -> World {
     world
 }
 
-/// The project's headline figure, as a client of a Service sees it. swimlet's own timers make up
+/// The time until a crashed node's pod leaves its Service. swimlet's own timers make up
 /// most of it, and the median tolerates two slow trials.
-pub(crate) async fn seen_by_a_client(world: World) -> World {
+pub(crate) async fn timed_power_losses(world: World) -> World {
     const TRIALS: usize = 5;
-    const BAR: Duration = Duration::from_millis(6_500);
+    const ENDPOINT_REMOVED_WITHIN: Duration = Duration::from_millis(6_500);
     /// kube-proxy has had time to remove the endpoint.
-    const PROPAGATED: Duration = Duration::from_secs(3);
+    const KUBE_PROXY_DELAY: Duration = Duration::from_secs(3);
     let service = world.deploy_web_servers(&world.nodes).await;
     let mut losses = Vec::new();
     for trial in 0..TRIALS {
@@ -102,10 +102,16 @@ pub(crate) async fn seen_by_a_client(world: World) -> World {
         world.power_on_and_rejoin(&node).await;
         world.wait_endpoint(&node, true).await;
     }
-    let times: Vec<_> = losses.iter().map(|it| it.endpoint_gone).collect();
-    let failed: Vec<_> = losses.iter().map(|it| it.failed_requests.len()).collect();
+    let times: Vec<_> = losses.iter().map(|loss| loss.endpoint_gone).collect();
+    let failed: Vec<_> = losses
+        .iter()
+        .map(|loss| loss.failed_requests.len())
+        .collect();
     eprintln!("power loss to endpoint gone: {times:.1?}; failed requests: {failed:?}");
-    assert!(median(times.clone()).unwrap() <= BAR, "{times:?}");
+    assert!(
+        median(times.clone()).unwrap() <= ENDPOINT_REMOVED_WITHIN,
+        "{times:?}"
+    );
     assert!(
         failed.iter().any(|count| *count > 0),
         "no request ever went to the dead node"
@@ -113,15 +119,15 @@ pub(crate) async fn seen_by_a_client(world: World) -> World {
     let late = |loss: &PowerLoss| {
         let failed = loss.failed_requests.iter();
         failed
-            .filter(|sent| **sent > loss.endpoint_gone + PROPAGATED)
+            .filter(|sent| **sent > loss.endpoint_gone + KUBE_PROXY_DELAY)
             .count()
     };
     assert_eq!(median(losses.iter().map(late)), Some(0), "{losses:?}");
     world
 }
 
-/// No Node but these was written.
-fn only_written(world: &World, names: &[&str]) {
+/// Fails if swimlet has marked any other Node.
+fn assert_only_marked(world: &World, names: &[&str]) {
     for write in world
         .node_and_pod_writes()
         .into_iter()

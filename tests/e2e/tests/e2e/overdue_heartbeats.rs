@@ -6,7 +6,7 @@ use serde_json::Value;
 use swimlet_e2e::{MarkCounter, SOON, World};
 use swimlet_rig::eventually;
 
-use crate::ask::as_admin;
+use crate::plugin::admin_output;
 use crate::proof::leaders_metric;
 
 /// Longer than an echo takes to be overdue (1 minute), and shorter than a status report does.
@@ -16,7 +16,7 @@ const DEADLINE: Duration = Duration::from_mins(3);
 pub(crate) async fn changed_host_name(world: World) -> World {
     let (marks, node) = (MarkCounter::start(&world), world.victim(0));
     let name = node.name();
-    assert_eq!(finding(&world).await.unwrap(), None);
+    assert_eq!(heartbeats_finding(&world).await.unwrap(), None);
     let series = format!("swimlet_heartbeat_overdue_seconds{{overdue_node=\"{name}\"}}");
     // A restart that takes this long fails a check, so that the kubelet is asked for a heartbeat.
     let earlier = world.heartbeat_requests_to(&node).await;
@@ -32,7 +32,7 @@ pub(crate) async fn changed_host_name(world: World) -> World {
     let named = eventually(DEADLINE, "doctor and the metric to name it", async || {
         let (seconds, reason) = (
             leaders_metric(&world, &series).await,
-            finding(&world).await?,
+            heartbeats_finding(&world).await?,
         );
         let is_shown = seconds.as_ref().is_ok_and(|seconds| *seconds > 0.0);
         anyhow::ensure!(is_shown && reason.is_some(), "{seconds:?}, {reason:?}");
@@ -49,7 +49,7 @@ pub(crate) async fn changed_host_name(world: World) -> World {
     node.restart_kubelet().unwrap();
     eventually(SOON, "both to clear", async || {
         let is_shown = leaders_metric(&world, &series).await? > 0.0;
-        Ok((!is_shown && finding(&world).await?.is_none()).then_some(()))
+        Ok((!is_shown && heartbeats_finding(&world).await?.is_none()).then_some(()))
     })
     .await
     .unwrap();
@@ -58,9 +58,10 @@ pub(crate) async fn changed_host_name(world: World) -> World {
 }
 
 /// The reason of `doctor`'s check `heartbeats`.
-async fn finding(world: &World) -> anyhow::Result<Option<String>> {
-    let found: Value = serde_json::from_str(&as_admin(world, &["doctor", "-o", "json"]).await)?;
-    let mut checks = found["checks"].as_array().into_iter().flatten();
+async fn heartbeats_finding(world: &World) -> anyhow::Result<Option<String>> {
+    let report: Value =
+        serde_json::from_str(&admin_output(world, &["doctor", "-o", "json"]).await)?;
+    let mut checks = report["checks"].as_array().into_iter().flatten();
     let check = checks.find(|check| check["name"] == "heartbeats");
     Ok(check.map(|check| check["reason"].to_string()))
 }
