@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::ByteString;
 use serde_json::{Value, json};
-use swimlet_e2e::{MarkCounter, Mode, NAMESPACE, Release, SOON, Setup, World};
+use swimlet_e2e::{MarkCounter, NAMESPACE, Release, SOON, Setup, World};
 use swimlet_rig::{User, eventually};
 use tokio::process::Command;
 
@@ -14,7 +14,7 @@ const WEBHOOK_PORT: u16 = 8_443;
 
 /// Installs swimlet on a managed cluster, and runs `doctor` while a policy keeps the aggregators from
 /// creating their CA. The API server then holds connections from their startup.
-pub(crate) async fn cluster() -> World {
+pub(crate) async fn cluster(helm_flags: Vec<String>) -> World {
     let mut setup = Setup::new(5, 0);
     // Kubernetes must not mark a node while swimlet cannot.
     setup.options.node_monitor_grace_period = Duration::from_mins(10);
@@ -38,11 +38,7 @@ pub(crate) async fn cluster() -> World {
             .kubectl("delete validatingadmissionpolicybinding no-ca")
             .await;
     };
-    tokio::join!(
-        world.install(Release::current(), Mode::Enforce),
-        early_doctor
-    );
-    world.wait_healthy().await;
+    tokio::join!(world.install_with(helm_flags), early_doctor);
     world
 }
 

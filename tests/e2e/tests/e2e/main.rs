@@ -98,10 +98,8 @@ const STAGES: &[Stage] = stages! {
         "leases_off_a_kubelet_that_loses_the_api_server_is_marked": proof::kubelet_loses_the_api_server,
         "leases_off_a_zone_that_loses_power_is_marked": leases_off::zone_loses_power,
     }
-    diagnostics::cluster() => {
+    diagnostics::cluster(mark_delay::helm_flags()) => {
         "diagnostics_work_after_an_early_doctor_and_behind_a_firewall": diagnostics::firewall,
-    }
-    mark_delay::cluster() => {
         "mark_delay_a_brief_outage_removes_the_endpoint_and_changes_no_node": mark_delay::cable_out,
     }
     // Last, so that few other clusters start while it measures.
@@ -274,7 +272,7 @@ const STAGES: &[Stage] = stages! {
         "full_install_without_dns_a_crash_is_marked": install::crash,
         "full_diagnostics_fix_a_replaced_signing_key": install::replaced_signing_key,
     }
-    diagnostics::cluster() => {
+    diagnostics::cluster(Vec::new()) => {
         "full_diagnostics_name_and_fix_a_webhook_that_blocks_marks": diagnostics::mutating_webhook,
         "full_diagnostics_fix_a_missing_binding_and_replaced_service_accounts": diagnostics::missing_binding_and_accounts,
     }

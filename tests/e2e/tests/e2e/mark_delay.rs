@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Api;
-use swimlet_e2e::{MarkCounter, SOON, Setup, World};
+use swimlet_e2e::{MarkCounter, SOON, World};
 use swimlet_protocol::Role;
 use swimlet_rig::{Node, consistently, eventually};
 use tokio::time::Instant;
@@ -13,21 +13,16 @@ const DELAY: Duration = Duration::from_secs(40);
 /// By then swimlet has marked a Node whose failure lasted.
 const MARKED_BY: Duration = Duration::from_secs(50);
 
-/// Five nodes. The two without an aggregator run a web server.
-pub(crate) async fn cluster() -> World {
-    let world = World::without_swimlet(Setup::new(5, 1)).await;
-    world
-        .install_with(vec![format!("--set=nodeMarkDelay={}s", DELAY.as_secs())])
-        .await;
-    world
-        .deploy_web_servers(&[world.victim(0), world.victim(1)])
-        .await;
-    world
+pub(crate) fn helm_flags() -> Vec<String> {
+    vec![format!("--set=nodeMarkDelay={}s", DELAY.as_secs())]
 }
 
 /// A cable is out for 20 s. The pod leaves its Service and returns, and the Node never changes.
 pub(crate) async fn cable_out(world: World) -> World {
     let node = world.victim(0);
+    world
+        .deploy_web_servers(&[node.clone(), world.victim(1)])
+        .await;
     unplug_for(&world, &node, Duration::from_secs(20)).await;
     let event = world
         .wait_event("Node", node.name(), "NodeMarkDelayed")
