@@ -55,18 +55,13 @@ fn client_nodes(world: &World) -> &[Node] {
 
 /// Clients on [`client_nodes`], and the surviving server on the first node.
 async fn workload(world: &World) -> Workload {
-    deploy(world, Protocol::ALL, &world.nodes[0], client_nodes(world)).await
+    deploy(world, &world.nodes[0], client_nodes(world)).await
 }
 
-async fn deploy(
-    world: &World,
-    protocols: &'static [Protocol],
-    survivor: &Node,
-    clients: &[Node],
-) -> Workload {
+async fn deploy(world: &World, survivor: &Node, clients: &[Node]) -> Workload {
     wait_for_cleaners(world).await;
     let clients: Vec<_> = clients.iter().map(|node| node.name()).collect();
-    Workload::deploy(world, protocols, survivor.name(), &clients).await
+    Workload::deploy(world, Protocol::ALL, survivor.name(), &clients).await
 }
 
 /// Waits until `series` satisfies `is_reached` in the cleaner on each of `nodes`.

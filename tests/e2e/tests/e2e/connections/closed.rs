@@ -78,7 +78,7 @@ pub(crate) async fn leaders_node(mut world: World) -> World {
         .aggregator_nodes()
         .iter()
         .find(|host| host.name() != node.name());
-    let workload = deploy(&world, Protocol::ALL, survivor.unwrap(), workers).await;
+    let workload = deploy(&world, survivor.unwrap(), workers).await;
     let trial = workload.connect(&world, node.name()).await;
     let crashed = cut_power(&node);
     let routed = workers
