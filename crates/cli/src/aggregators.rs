@@ -38,7 +38,7 @@ const ADMIN_PORT: i32 = 10_273;
 const QUERIED_MAX: usize = 8;
 /// The time for a new pod to be scheduled, to pull its image and to obtain its certificate.
 const STARTS_WITHIN: SignedDuration = SignedDuration::from_mins(1);
-const UNLISTED: &str = "the aggregator pods cannot be listed";
+const POD_LIST_FAILED: &str = "the aggregator pods cannot be listed";
 
 /// The aggregators' Lease, their pods and each pod's status response.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -49,7 +49,8 @@ pub(super) struct Discovery {
     #[serde(rename = "troubles")]
     pub(super) errors: Vec<String>,
     /// The permissions that the user lacks.
-    pub(super) missing_rights: Vec<String>,
+    #[serde(rename = "missing_rights")]
+    pub(super) missing_permissions: Vec<String>,
     /// Whether the request for the Lease failed, so that it may well exist.
     #[serde(skip)]
     pub(super) is_lease_unknown: bool,
@@ -138,7 +139,7 @@ impl Discovery {
         let is_forbidden = |fault: Option<&Fault>| matches!(fault, Some(Fault::Forbidden { .. }));
         let is_lease_forbidden = is_forbidden(lease.as_ref().err());
         let mut discovery = Self {
-            is_lease_unknown: lease.as_ref().is_err_and(|it| *it != Fault::NotFound),
+            is_lease_unknown: lease.as_ref().is_err_and(|fault| *fault != Fault::NotFound),
             is_forbidden: is_forbidden(pods.as_ref().err()) || is_forbidden(token.as_ref().err()),
             ..Self::default()
         };
@@ -158,7 +159,7 @@ impl Discovery {
                     .take(QUERIED_MAX)
                     .collect()
             }
-            Err(fault) => record_error(UNLISTED, &fault),
+            Err(fault) => record_error(POD_LIST_FAILED, &fault),
         }
         match token {
             Ok(token) => discovery.token = Some(token),
@@ -166,13 +167,14 @@ impl Discovery {
         }
         if discovery.token.is_some() {
             discovery.query_statuses(cluster).await;
-            if !discovery.best().is_some_and(|status| status.leads) {
+            if !discovery.best_status().is_some_and(|status| status.leads) {
                 discovery.forward_to_unreachable(cluster).await;
             }
-            discovery.judge_unreachable();
+            discovery.classify_unreachable();
         }
         if discovery.is_forbidden || is_lease_forbidden {
-            discovery.missing_rights = cluster.missing(required_access(cluster)).await;
+            discovery.missing_permissions =
+                cluster.missing_permissions(required_access(cluster)).await;
         }
         discovery
     }
@@ -219,7 +221,7 @@ impl Discovery {
     }
 
     /// Counts an unreachable aggregator as failed, unless its pod and the Lease suggest a firewall.
-    fn judge_unreachable(&mut self) {
+    fn classify_unreachable(&mut self) {
         let may_lead = (self.lease.as_ref()).map_or(self.is_lease_unknown, LeaseInfo::is_held);
         for pod in &mut self.aggregators {
             if pod.error_kind == ErrorKind::Unreachable && !(pod.ready && may_lead) {
@@ -229,7 +231,7 @@ impl Discovery {
     }
 
     /// Replaces the errors of the aggregators on these nodes, which can only guess at the cause.
-    pub(super) fn blame_down_nodes(&mut self, down: &BTreeSet<String>) {
+    pub(super) fn attribute_errors_to_down_nodes(&mut self, down: &BTreeSet<String>) {
         for pod in &mut self.aggregators {
             if pod.status.is_none() && down.contains(&pod.node) {
                 pod.error = Some("its node is down".to_owned());
@@ -240,7 +242,7 @@ impl Discovery {
 
     /// Returns the most reliable status: the leader's, or else one with a fresh Node cache, or else
     /// any.
-    pub(super) fn best(&self) -> Option<&v1::Status> {
+    pub(super) fn best_status(&self) -> Option<&v1::Status> {
         let statuses = self
             .aggregators
             .iter()
@@ -265,14 +267,18 @@ impl Discovery {
 
     /// Whether the aggregator pods were listed, and there are none.
     pub(super) fn found_no_pods(&self) -> bool {
-        self.aggregators.is_empty() && !self.errors.iter().any(|it| it.starts_with(UNLISTED))
+        self.aggregators.is_empty()
+            && !self
+                .errors
+                .iter()
+                .any(|error| error.starts_with(POD_LIST_FAILED))
     }
 
     /// Whether no aggregator returned its status, and yet one may work, because it could not be queried.
     pub(super) fn is_unknown(&self) -> bool {
         let is_unlisted = self.aggregators.is_empty() && !self.found_no_pods();
         let mut pods = self.aggregators.iter();
-        self.best().is_none() && (is_unlisted || pods.any(AggregatorPod::is_unknown))
+        self.best_status().is_none() && (is_unlisted || pods.any(AggregatorPod::is_unknown))
     }
 
     /// Whether the state of all aggregators or of the Lease's holder is unknown, and the Lease does
@@ -282,7 +288,7 @@ impl Discovery {
         is_unknown && self.lease.as_ref().is_none_or(LeaseInfo::is_held)
     }
 
-    /// Says why [`Self::best`] has no status.
+    /// Says why [`Self::best_status`] has no status.
     pub(super) fn why_no_status(&self) -> &'static str {
         match (self.is_unknown(), self.is_forbidden) {
             (true, true) => "your account may not query the aggregators",
@@ -316,7 +322,7 @@ impl Discovery {
         query(cluster, pod, Some(token), path).await.ok()
     }
 
-    /// Queries the aggregator that [`Self::best`] selects.
+    /// Queries the aggregator that [`Self::best_status`] selects.
     pub(super) async fn query_best<T: DeserializeOwned>(
         &self,
         cluster: &Cluster,
@@ -333,7 +339,7 @@ impl Discovery {
         path: &str,
         limit: Duration,
     ) -> Result<Vec<u8>, String> {
-        let best = self.best();
+        let best = self.best_status();
         let pod = self
             .aggregators
             .iter()
@@ -457,7 +463,7 @@ async fn query_raw(
         why,
         kind: ErrorKind::Unreachable,
     };
-    let blocked = |why: String| {
+    let proxy_failed = |why: String| {
         let port = pod.port;
         unreachable(if pod.ready {
             format!("{why}; if it is running, allow TCP {port} from the API server to its node")
@@ -472,7 +478,7 @@ async fn query_raw(
     } else {
         let response = cluster.send(&url, token, limit).await;
         response.map_err(|fault| match fault {
-            Fault::Timeout(_) => blocked(fault.to_string()),
+            Fault::Timeout(_) => proxy_failed(fault.to_string()),
             _ => failed(fault.to_string()),
         })?
     };
@@ -480,7 +486,12 @@ async fn query_raw(
     if response.code == 200 && from_aggregator {
         return Ok(response.body);
     }
-    Err(explain_response(&response, path, from_aggregator, blocked))
+    Err(explain_response(
+        &response,
+        path,
+        from_aggregator,
+        proxy_failed,
+    ))
 }
 
 fn describe_failed_forward(fault: &Fault) -> String {
@@ -490,12 +501,12 @@ fn describe_failed_forward(fault: &Fault) -> String {
     }
 }
 
-/// Says why a response is not the requested one. `blocked` describes a failure of the proxy.
+/// Says why a response is not the requested one. `proxy_failed` describes a failure of the proxy.
 fn explain_response(
     response: &Response,
     path: &str,
     from_aggregator: bool,
-    blocked: impl FnOnce(String) -> QueryError,
+    proxy_failed: impl FnOnce(String) -> QueryError,
 ) -> QueryError {
     let message = response.status().unwrap_or_else(|| response.text());
     let (kind, why) = match (from_aggregator, response.code) {
@@ -524,7 +535,7 @@ fn explain_response(
             ErrorKind::Failed,
             format!("it is not an aggregator of this or the previous version: {message}"),
         ),
-        (false, _) => return blocked(format!("unreachable: {message}")),
+        (false, _) => return proxy_failed(format!("unreachable: {message}")),
     };
     QueryError { why, kind }
 }
@@ -553,7 +564,7 @@ fn describe_pod(pod: &Pod, now: Timestamp) -> AggregatorPod {
     let ports = spec
         .containers
         .iter()
-        .flat_map(|c| c.ports.iter().flatten());
+        .flat_map(|container| container.ports.iter().flatten());
     let admin = ports
         .filter(|port| port.name.as_deref() == Some("admin"))
         .map(|port| port.container_port);
@@ -685,7 +696,7 @@ pub(crate) mod tests {
         ] {
             let cluster = cluster(status, part, || server::refusal(503, "no route"));
             let mut discovery = Discovery::run(&cluster).await;
-            discovery.blame_down_nodes(&[down.to_owned()].into());
+            discovery.attribute_errors_to_down_nodes(&[down.to_owned()].into());
             let why = discovery.aggregators[0].error.as_ref().unwrap();
             assert!(why.contains(expected) && !discovery.is_unknown(), "{why}");
         }

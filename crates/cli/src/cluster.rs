@@ -225,7 +225,7 @@ impl Cluster {
 
     /// Returns those of the permissions that the user lacks, in RBAC terms. Empty if the access
     /// review fails.
-    pub(super) async fn missing(&self, needed: Vec<Access>) -> Vec<String> {
+    pub(super) async fn missing_permissions(&self, needed: Vec<Access>) -> Vec<String> {
         let missing = timeout(API_TIMEOUT, access::missing(&self.client, needed)).await;
         let missing = missing.ok().and_then(Result::ok).unwrap_or_default();
         missing.iter().map(ToString::to_string).collect()

@@ -18,8 +18,8 @@ pub(crate) struct NodeConnections(Vec<Order>);
 
 /// Whether the aggregators serve connection cleaners.
 pub(crate) fn is_enabled(discovery: &Discovery) -> bool {
-    let status = discovery.best();
-    status.is_some_and(|it| it.settings["connection-cleaner"]["value"] == "true")
+    let status = discovery.best_status();
+    status.is_some_and(|status| status.settings["connection-cleaner"]["value"] == "true")
 }
 
 impl NodeConnections {
@@ -38,11 +38,12 @@ impl NodeConnections {
             .await
         {
             match response {
-                Ok(it) => orders.extend(it.orders.into_iter().filter(|it| it.node == node)),
+                Ok(connections) => orders.extend(connections.orders),
                 Err(why) => discovery.errors.push(format!("connection cleaner: {why}")),
             }
         }
-        orders.sort_by_key(|it| std::cmp::Reverse(it.ago_ms));
+        orders.retain(|order| order.node == node);
+        orders.sort_by_key(|order| std::cmp::Reverse(order.ago_ms));
         Some(Self(orders))
     }
 
@@ -61,15 +62,15 @@ fn describe(order: &Order) -> String {
     let closed = format!("closed {}", count(order.closed, "connection"));
     let observed = count(order.would_close, "connection");
     let observed = format!("would have closed {observed} (observe mode)");
-    let done = match (order.closed, order.would_close) {
+    let result = match (order.closed, order.would_close) {
         (_, 0) => closed,
         (0, _) => observed,
         _ => format!("{closed} and {observed}"),
     };
-    let rest = if order.active {
+    let ongoing = if order.active {
         ", and keep checking for more"
     } else {
         ""
     };
-    format!("the cleaners {done}{rest}")
+    format!("the cleaners {result}{ongoing}")
 }

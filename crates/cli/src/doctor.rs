@@ -66,7 +66,7 @@ struct Findings {
 pub(super) async fn run(config: &ClientConfig) -> ExitCode {
     let checks = match Cluster::connect(config).await {
         Ok(cluster) => checks::all(&Facts::gather(&cluster).await),
-        Err(error) => vec![Check::broken("API server", error.to_string())],
+        Err(error) => vec![Check::failed("API server", error.to_string())],
     };
     let findings = Findings {
         health: worst(&checks),
@@ -100,7 +100,7 @@ impl Check {
         Self::new(name, Health::Warning, reason)
     }
 
-    fn broken(name: &'static str, reason: impl Into<String>) -> Self {
+    fn failed(name: &'static str, reason: impl Into<String>) -> Self {
         Self::new(name, Health::Failed, reason)
     }
 
@@ -122,13 +122,13 @@ fn worst(checks: &[Check]) -> Health {
 fn page(findings: &Findings) -> Page {
     let mut page = Page::default();
     for check in &findings.checks {
-        let (word, tone) = match check.health {
+        let (label, tone) = match check.health {
             Health::Ok => ("ok", Tone::Good),
             Health::Unknown => ("unknown", Tone::Warning),
             Health::Warning => ("warning", Tone::Warning),
             Health::Failed => ("FAILED", Tone::Bad),
         };
-        page.row(word, &format!("{}: {}", check.name, check.reason), tone);
+        page.row(label, &format!("{}: {}", check.name, check.reason), tone);
         if let Some(next) = &check.next {
             page.command(next);
         }
@@ -137,7 +137,7 @@ fn page(findings: &Findings) -> Page {
         findings
             .checks
             .iter()
-            .filter(|c| c.health == health)
+            .filter(|check| check.health == health)
             .count()
     };
     page.heading(&format!(

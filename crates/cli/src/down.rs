@@ -30,7 +30,7 @@ pub(super) fn is_cut_off(node: &Standing) -> bool {
 /// The nodes that are down, by one aggregator's view at one moment.
 #[derive(Debug, Default)]
 pub(super) struct Down {
-    /// Those of [`is_down`], and the hosts that witnesses find silent.
+    /// The nodes for which [`is_down`] is true, and the hosts that witnesses find silent.
     pub(super) all: BTreeSet<String>,
     /// Those of them that are not `Ready=Unknown`.
     pub(super) unmarked: BTreeSet<String>,
@@ -41,12 +41,12 @@ pub(super) struct Down {
 impl From<Update> for Down {
     fn from(update: Update) -> Self {
         let live = update.live;
-        let word = |index: usize| live.words.get(index).map_or("", String::as_str);
+        let text_at = |index: usize| live.words.get(index).map_or("", String::as_str);
         let silent = BTreeSet::from_iter(update.silent);
         let mut down = Self::default();
         for Cell(name, _, verdict, _, ready, ..) in &live.nodes {
-            let is_unknown = word(*ready) == "Unknown";
-            if is_down(word(*verdict), is_unknown) || silent.contains(name) {
+            let is_unknown = text_at(*ready) == "Unknown";
+            if is_down(text_at(*verdict), is_unknown) || silent.contains(name) {
                 down.all.insert(name.clone());
                 down.unmarked.extend((!is_unknown).then(|| name.clone()));
             }

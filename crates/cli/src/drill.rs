@@ -168,23 +168,24 @@ async fn start<'a, 'cluster: 'a>(
     workload: &mut Workload<'cluster>,
     node: &'a str,
 ) -> Result<(Poller<'a>, Timeline)> {
-    let mut obstacle = String::new();
+    let mut last_obstacle = String::new();
     let since = Instant::now();
     let started = timeout(START_TIMEOUT, async {
         while let Some(pending) = workload.pending(since).await? {
-            obstacle = pending;
+            last_obstacle = pending;
             sleep(Duration::from_secs(1)).await;
         }
         let mut timeline = Timeline::new(workload.clients());
         let mut poller = Poller::new(workload, node).await?;
         while let Some(problem) = timeline.obstacle() {
-            obstacle = poller.error().cloned().unwrap_or(problem);
+            last_obstacle = poller.error().cloned().unwrap_or(problem);
             poller.read_into(&mut timeline, workload).await?;
         }
         Ok((poller, timeline))
     });
     let started = started.await.ok();
-    started.with_context(|| format!("the drill did not start in {START_TIMEOUT:?}: {obstacle}"))?
+    started
+        .with_context(|| format!("the drill did not start in {START_TIMEOUT:?}: {last_obstacle}"))?
 }
 
 fn list_left_out(page: &mut Page, workload: &Workload<'_>, already_listed: &[usize]) {

@@ -109,8 +109,8 @@ async fn gather(cluster: &Cluster, name: &str) -> Explanation {
         cluster.call(nodes.get(name)),
         cluster.call(events.list(&selector)),
     );
-    let policies = fencing::or_report(policies, &mut discovery);
-    let fences = fencing::or_report(fences, &mut discovery);
+    let policies = fencing::or_record_error(policies, &mut discovery);
+    let fences = fencing::or_record_error(fences, &mut discovery);
     let labels = node.as_ref().ok().map(ResourceExt::labels);
     let fencing = NodeFencing::of(name, labels, &policies, &fences, cluster.now());
     let path = format!("nodes/{name}");
@@ -120,9 +120,12 @@ async fn gather(cluster: &Cluster, name: &str) -> Explanation {
         .errors
         .extend(failures.into_iter().filter_map(Result::err));
     let reports: Vec<v1::NodeReport> = reports.into_iter().flatten().collect();
-    let mut past: Vec<_> = reports.iter().flat_map(|r| r.past.clone()).collect();
+    let mut past: Vec<_> = reports
+        .iter()
+        .flat_map(|report| report.past.clone())
+        .collect();
     past.sort_by_key(|past| std::cmp::Reverse(past.ago_ms));
-    let best = discovery.best().map(|status| status.name.clone());
+    let best = discovery.best_status().map(|status| status.name.clone());
     let report = reports
         .into_iter()
         .max_by_key(|report| (report.leads, Some(&report.told_by) == best.as_ref()));
@@ -149,8 +152,8 @@ async fn gather(cluster: &Cluster, name: &str) -> Explanation {
         Err(fault) => record_error("the Node's Events cannot be listed", fault),
     }
     if forbidden {
-        let missing = cluster.missing(required_access()).await;
-        discovery.missing_rights.extend(missing);
+        let missing = cluster.missing_permissions(required_access()).await;
+        discovery.missing_permissions.extend(missing);
     }
     explanation.pod_network = NodeNetwork::gather(cluster, &mut discovery, name).await;
     explanation.connections = NodeConnections::gather(cluster, &mut discovery, name).await;
@@ -159,7 +162,9 @@ async fn gather(cluster: &Cluster, name: &str) -> Explanation {
 }
 
 async fn mark_error(cluster: &Cluster, discovery: &Discovery, node: &str) -> Option<String> {
-    discovery.best().filter(|status| status.writes.failed > 0)?;
+    discovery
+        .best_status()
+        .filter(|status| status.writes.failed > 0)?;
     let live: v1::live::Update = discovery.query_best(cluster, "live").await.ok()?;
     let mut failed_marks = live.failed_marks.into_iter();
     Some(failed_marks.find(|failed| failed.node == node)?.error)
@@ -207,9 +212,9 @@ fn node_info(node: &Node, cluster: &Cluster) -> NodeInfo {
             .to_owned(),
         reason: ready
             .as_ref()
-            .and_then(|r| r.reason.clone())
+            .and_then(|ready| ready.reason.clone())
             .unwrap_or_default(),
-        message: ready.and_then(|r| r.message).unwrap_or_default(),
+        message: ready.and_then(|ready| ready.message).unwrap_or_default(),
     }
 }
 
@@ -248,8 +253,10 @@ fn page(explanation: &Explanation) -> Page {
     let mut page = Page::default();
     page.heading(&format!("Node {}", explanation.node));
     if let Some(node) = &explanation.api {
-        let since = node.since_s.map(|s| u64::try_from(s).unwrap_or_default());
-        let since = since.map(|s| format!(" for {}", age(s * 1_000)));
+        let since = node
+            .since_s
+            .map(|seconds| u64::try_from(seconds).unwrap_or_default());
+        let since = since.map(|seconds| format!(" for {}", age(seconds * 1_000)));
         let text = format!(
             "{}{}{}: {} {}",
             node.ready,
@@ -278,11 +285,11 @@ fn page(explanation: &Explanation) -> Page {
     explanation.fencing.show_policies(&mut page);
     match &explanation.report {
         Some(report) => {
-            verdict(&mut page, report);
-            evidence(&mut page, report);
+            show_verdict(&mut page, report);
+            show_evidence(&mut page, report);
         }
         None => {
-            let why = match explanation.discovery.best() {
+            let why = match explanation.discovery.best_status() {
                 Some(_) => "no aggregator returned it",
                 None => explanation.discovery.why_no_status(),
             };
@@ -296,7 +303,7 @@ fn page(explanation: &Explanation) -> Page {
     if let Some(network) = &explanation.pod_network {
         network.show(&mut page);
     }
-    past(&mut page, explanation);
+    show_decisions_and_events(&mut page, explanation);
     show_errors(&mut page, &explanation.discovery);
     page
 }
@@ -311,7 +318,7 @@ fn set_by(node: &NodeInfo) -> &'static str {
     }
 }
 
-fn verdict(page: &mut Page, report: &v1::NodeReport) {
+fn show_verdict(page: &mut Page, report: &v1::NodeReport) {
     let Some(standing) = &report.standing else {
         let text = format!(
             "none: {} has no Node of that name in its cache",
@@ -333,10 +340,10 @@ fn verdict(page: &mut Page, report: &v1::NodeReport) {
         page.row("Rule", &standing.rule, Tone::Plain);
     }
     page.row("Because", &report.because, Tone::Plain);
-    if let Some(left) = standing.node_mark_in_ms {
+    if let Some(remaining_ms) = standing.node_mark_in_ms {
         let text = format!(
             "pods only; the Node follows in {} unless it recovers",
-            age(left)
+            age(remaining_ms)
         );
         page.row("Mark", &text, Tone::Warning);
     }
@@ -355,19 +362,19 @@ fn verdict(page: &mut Page, report: &v1::NodeReport) {
     if !report.marks.is_empty() {
         page.row("Flags", &report.marks.join(", "), Tone::Warning);
     }
-    let leads = if report.leads {
+    let role = if report.leads {
         "the leader"
     } else {
         "a standby: it does not verify or decide, so its view may lag"
     };
     page.row(
         "Reported by",
-        &format!("{}, {leads}", report.told_by),
+        &format!("{}, {role}", report.told_by),
         Tone::Plain,
     );
 }
 
-fn evidence(page: &mut Page, report: &v1::NodeReport) {
+fn show_evidence(page: &mut Page, report: &v1::NodeReport) {
     let Some(standing) = &report.standing else {
         return;
     };
@@ -398,55 +405,59 @@ fn evidence(page: &mut Page, report: &v1::NodeReport) {
         let text = format!("heartbeat request: {}", requests::of_node(request));
         page.row("Kubelet", &text, Tone::Plain);
     }
-    if let Some(proof) = report.proof.as_ref().filter(|it| it.state != "not-needed") {
+    if let Some(proof) = report
+        .proof
+        .as_ref()
+        .filter(|proof| proof.state != "not-needed")
+    {
         page.row("Proof check", &proof.summary, Tone::Plain);
     }
-    if let Some(found) = report.found.as_ref().filter(|_| standing.suspected) {
+    if let Some(checks) = report.found.as_ref().filter(|_| standing.suspected) {
         let text = format!(
             "agent: {}; kubelet port: {}; heartbeats: {}",
-            found.agent, found.port, found.heartbeats
+            checks.agent, checks.port, checks.heartbeats
         );
         page.row("Checks", &text, Tone::Plain);
         let mut text = format!(
             "{}{} in {} verification rounds; failing for {}",
-            count(as_u64(found.witnesses), "host"),
-            required_hosts(found, standing),
-            found.rounds,
-            age(found.stood_ms)
+            count(as_u64(checks.witnesses), "host"),
+            required_hosts(checks, standing),
+            checks.rounds,
+            age(checks.stood_ms)
         );
-        if let Some(weakness) = &found.weakness {
+        if let Some(weakness) = &checks.weakness {
             text.push_str(&format!("; weak evidence: {weakness}"));
         }
         page.row("Confirmed by", &text, Tone::Plain);
     }
-    if let Some(own) = &report.own_word {
+    if let Some(self_report) = &report.own_word {
         let fails = |what: &str, ms: Option<u64>| match ms {
             Some(ms) => format!("{what} has been failing for {}", age(ms)),
             None => format!("{what} is working or was never checked"),
         };
         let text = format!(
             "{} ago: {}; {}",
-            age(own.ago_ms),
-            fails("the kubelet", own.kubelet_fails_ms),
-            fails("the connection to the API server", own.api_fails_ms)
+            age(self_report.ago_ms),
+            fails("the kubelet", self_report.kubelet_fails_ms),
+            fails("the connection to the API server", self_report.api_fails_ms)
         );
         page.row("Self-report", &text, Tone::Plain);
     }
-    reporters_and_verifiers(page, report);
+    show_reporters_and_verifiers(page, report);
 }
 
-/// Names the number of required hosts only while it is missed. A round counts with fewer if some hosts
+/// Names the number of required hosts only until it is reached. A round counts with fewer if some hosts
 /// have no path to the node, and a node that is down is verified less often.
-fn required_hosts(found: &v1::Found, standing: &v1::Standing) -> String {
-    if found.rounds == 0 && !is_down(&standing.verdict, false) {
-        format!(" ({} required)", found.need)
+fn required_hosts(checks: &v1::Found, standing: &v1::Standing) -> String {
+    if checks.rounds == 0 && !is_down(&standing.verdict, false) {
+        format!(" ({} required)", checks.need)
     } else {
         String::new()
     }
 }
 
 /// Adds the tables of the members that reported the node's failure, and of those that checked it.
-fn reporters_and_verifiers(page: &mut Page, report: &v1::NodeReport) {
+fn show_reporters_and_verifiers(page: &mut Page, report: &v1::NodeReport) {
     if !report.accusers.is_empty() {
         let mut rows = vec![["REPORTED BY", "ZONE", "SINCE"].map(str::to_owned)];
         rows.extend(report.accusers.iter().map(|accuser| {
@@ -469,12 +480,13 @@ fn reporters_and_verifiers(page: &mut Page, report: &v1::NodeReport) {
     }
 }
 
-fn past(page: &mut Page, explanation: &Explanation) {
+fn show_decisions_and_events(page: &mut Page, explanation: &Explanation) {
     if !explanation.past.is_empty() {
         page.heading("Earlier decisions");
         // A failed mark is decided again every few seconds.
-        let is_repeat = |a: &v1::Past, b: &v1::Past| {
-            (&a.verdict, &a.by, &a.rule, &a.outcome) == (&b.verdict, &b.by, &b.rule, &b.outcome)
+        let is_repeat = |one: &v1::Past, other: &v1::Past| {
+            (&one.verdict, &one.by, &one.rule, &one.outcome)
+                == (&other.verdict, &other.by, &other.rule, &other.outcome)
         };
         for repeats in explanation.past.chunk_by(is_repeat) {
             let past = &repeats[0];
@@ -499,8 +511,10 @@ fn past(page: &mut Page, explanation: &Explanation) {
     if !explanation.events.is_empty() {
         page.heading("Events");
         for event in &explanation.events {
-            let ago = event.ago_s.map(|s| u64::try_from(s).unwrap_or_default());
-            let ago = ago.map(|s| format!("{} ago", age(s * 1_000)));
+            let ago = event
+                .ago_s
+                .map(|seconds| u64::try_from(seconds).unwrap_or_default());
+            let ago = ago.map(|seconds| format!("{} ago", age(seconds * 1_000)));
             let text = format!("{}: {}", event.reason, event.note);
             page.row(&ago.unwrap_or_default(), &text, Tone::Plain);
         }

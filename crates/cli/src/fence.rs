@@ -122,7 +122,8 @@ pub(super) async fn run(
                     "{node} has no open fence: {}{hint}",
                     sanitize(&status.message)
                 );
-                let answers = (status.repair.as_ref()).is_some_and(|it| it.silent_time.is_none());
+                let answers =
+                    (status.repair.as_ref()).is_some_and(|repair| repair.silent_time.is_none());
                 ensure!(
                     !answers,
                     "{node} is unhealthy, but not unreachable. Switch it off first"

@@ -38,7 +38,7 @@ pub(crate) enum Unreadable {
 }
 
 impl Unreadable {
-    /// `request` is in the words of RBAC, such as `list pods`.
+    /// `request` is in RBAC terms, such as `list pods`.
     pub(crate) fn new(request: String, fault: Fault) -> Self {
         match fault {
             Fault::Forbidden { .. } => Self::Forbidden(request),
@@ -65,16 +65,16 @@ where
 /// cluster without policies needs no permission for them.
 pub(crate) fn may_have_policies(discovery: &Discovery) -> bool {
     discovery
-        .best()
+        .best_status()
         .is_none_or(|status| !status.policies.is_empty())
 }
 
 /// Returns the objects, or adds the reason to the errors that the command prints.
-pub(crate) fn or_report<K>(listed: Listed<K>, discovery: &mut Discovery) -> Vec<K> {
+pub(crate) fn or_record_error<K>(listed: Listed<K>, discovery: &mut Discovery) -> Vec<K> {
     listed.unwrap_or_else(|why| {
         match why {
             _ if !may_have_policies(discovery) => {}
-            Unreadable::Forbidden(request) => discovery.missing_rights.push(request),
+            Unreadable::Forbidden(request) => discovery.missing_permissions.push(request),
             Unreadable::Failed(..) => discovery.errors.push(why.to_string()),
         }
         Vec::new()

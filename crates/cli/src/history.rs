@@ -125,7 +125,7 @@ impl Overview {
         filter: &Filter,
     ) -> Result<Self, String> {
         let (record, warning) = read(cluster, discovery).await?;
-        let mut overview = Self::new(record, discovery.best(), filter, cluster.now());
+        let mut overview = Self::new(record, discovery.best_status(), filter, cluster.now());
         overview.warnings.extend(warning);
         Ok(overview)
     }
@@ -142,16 +142,24 @@ impl Overview {
         let mut warnings = Vec::from_iter(storage_warning(&record));
         let mut incidents = std::mem::take(&mut record.incidents);
         incidents.retain(|incident| incident.began_ms >= from_ms);
-        let folded = totals_since(&record, from_ms);
-        if [folded.failures, folded.brief, folded.live, folded.unknown] != [0; 4] {
-            let folded = outcomes(&folded);
-            warnings.push(format!("these are counted by day, without names: {folded}"));
+        let daily_totals = totals_since(&record, from_ms);
+        if [
+            daily_totals.failures,
+            daily_totals.brief,
+            daily_totals.live,
+            daily_totals.unknown,
+        ] != [0; 4]
+        {
+            let daily_totals = outcomes(&daily_totals);
+            warnings.push(format!(
+                "these are counted by day, without names: {daily_totals}"
+            ));
         }
-        let mut totals = folded;
+        let mut totals = daily_totals;
         if let Some(node) = &filter.node {
             incidents.retain(|incident| incident.node == *node);
             totals = Totals::default();
-            (totals.from_ms, totals.covered_ms) = (folded.from_ms, folded.covered_ms);
+            (totals.from_ms, totals.covered_ms) = (daily_totals.from_ms, daily_totals.covered_ms);
         }
         incidents.iter().for_each(|incident| totals.count(incident));
         Self {

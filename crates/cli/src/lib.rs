@@ -1,5 +1,5 @@
-//! The client commands: `status`, `explain`, `doctor`, `history`, `impact`, `network`, `dashboard`, `mark-pods`,
-//! `fence` and `unfence`.
+//! The client commands: `status`, `explain`, `doctor`, `history`, `impact`, `drill`, `network`,
+//! `dashboard`, `mark-pods`, `fence` and `unfence`.
 //!
 //! They use the operator's kubeconfig, and reach the aggregators' `/v1` through the API server's pod
 //! proxy. Operators need them most while something is broken. So each command first gathers its
@@ -26,7 +26,7 @@ mod network;
 mod objects;
 mod oidc;
 mod overload;
-mod pages;
+mod pagination;
 mod requests;
 mod status;
 mod text;

@@ -105,9 +105,12 @@ pub(super) async fn run(
     output: Output,
 ) -> anyhow::Result<ExitCode> {
     // Nodes first, so that the leader's evidence is newer than their conditions.
-    let mut unknown = unknown_nodes(&cluster.client)
-        .await
-        .map_err(|fault| anyhow!("cannot list Nodes: {}", sanitize(&advice(&fault))))?;
+    let mut unknown = unknown_nodes(&cluster.client).await.map_err(|fault| {
+        anyhow!(
+            "cannot list Nodes: {}",
+            sanitize(&error_with_advice(&fault))
+        )
+    })?;
     let discovery = Discovery::run(cluster).await;
     let verdicts = discovery
         .query_best::<v1::Verdicts>(cluster, "verdicts")
@@ -118,18 +121,18 @@ pub(super) async fn run(
     let unchecked = format!("swimlet did not set its Unknown, and {why}");
 
     let named = &options.nodes;
-    unknown.retain(|it| named.is_empty() || named.contains(&it.node().name.to_string()));
+    unknown.retain(|node| named.is_empty() || named.contains(&node.node().name.to_string()));
     let reports = stream::iter(&unknown).map(|node| {
         let evidence = evidence.get(node.node().uid.as_str()).copied();
         let skip_reason = skip_reason(node.is_ours(), evidence.unwrap_or_default());
-        let skip_reason = skip_reason.map(|it| {
+        let skip_reason = skip_reason.map(|reason| {
             if discovery.is_unknown() {
                 unchecked.as_str()
             } else {
-                it
+                reason
             }
         });
-        handle(cluster, node, skip_reason, options.dry_run)
+        handle_node(cluster, node, skip_reason, options.dry_run)
     });
     let mut nodes: Vec<_> = reports.buffer_unordered(NODES_AT_ONCE).collect().await;
     for name in named {
@@ -186,17 +189,17 @@ fn evidence(verdicts: &v1::Verdicts) -> BTreeMap<String, Evidence> {
 }
 
 /// Returns why an Unknown Node's pods must be left alone. These are the aggregator's rules.
-const fn skip_reason(ours: bool, evidence: Evidence) -> Option<&'static str> {
+const fn skip_reason(is_marked_by_swimlet: bool, evidence: Evidence) -> Option<&'static str> {
     if evidence.recovering {
         Some("its agent responds again, so its kubelet should soon set it Ready")
-    } else if ours || evidence.pending {
+    } else if is_marked_by_swimlet || evidence.pending {
         None
     } else {
         Some("swimlet did not set its Unknown, and no leader confirms that it is unreachable")
     }
 }
 
-async fn handle(
+async fn handle_node(
     cluster: &Cluster,
     node: &UnknownNode,
     skip_reason: Option<&str>,
@@ -217,7 +220,7 @@ async fn handle(
     let (result, reason) = match skipped {
         Ok(None) => (Outcome::Done, None),
         Ok(Some(reason)) => (Outcome::Skipped, Some(reason.to_owned())),
-        Err(fault) => (Outcome::Failed, Some(advice(&fault))),
+        Err(fault) => (Outcome::Failed, Some(error_with_advice(&fault))),
     };
     NodeReport {
         name: node.node().name.to_string(),
@@ -227,7 +230,7 @@ async fn handle(
     }
 }
 
-fn advice(fault: &Fault) -> String {
+fn error_with_advice(fault: &Fault) -> String {
     match fault {
         Fault::Forbidden { .. } => format!("{fault}; you need {PERMISSIONS}"),
         _ => format!("{fault}; run the command again"),
@@ -239,13 +242,13 @@ fn page(report: &Report) -> Page {
     let marked = |pods| format!("{} {verb} NotReady", count(pods, "pod"));
     let mut page = Page::default();
     for node in &report.nodes {
-        let (word, tone) = match node.result {
+        let (label, tone) = match node.result {
             Outcome::Done => ("ok", Tone::Good),
             Outcome::Skipped => ("skipped", Tone::Warning),
             Outcome::Failed => ("FAILED", Tone::Bad),
         };
         let text = node.reason.clone().unwrap_or_else(|| marked(node.pods));
-        page.row(word, &format!("{}: {text}", node.name), tone);
+        page.row(label, &format!("{}: {text}", node.name), tone);
     }
     if report.nodes.is_empty() {
         page.heading("No Unknown node has Ready pods.");
@@ -263,7 +266,7 @@ mod tests {
     #[test]
     fn the_leaders_evidence_decides_as_it_does_for_the_aggregator() {
         // Set by swimlet, verdict, its age in seconds, pending, and whether pods are marked.
-        for (ours, verdict, age, pending, marks) in [
+        for (is_marked_by_swimlet, verdict, age, pending, marks) in [
             (true, "Unreachable", 5, true, true),
             (true, "KubeletDown", 5, false, true),
             (true, "Alive", 5, true, false),
@@ -283,8 +286,12 @@ mod tests {
                 pods_pending: Some(pending.then(|| "a".to_owned()).into_iter().collect()),
                 ..v1::Verdicts::default()
             };
-            let skip_reason = skip_reason(ours, evidence(&verdicts)["u"]);
-            assert_eq!(skip_reason.is_none(), marks, "{ours} {verdict} {age}");
+            let skip_reason = skip_reason(is_marked_by_swimlet, evidence(&verdicts)["u"]);
+            assert_eq!(
+                skip_reason.is_none(),
+                marks,
+                "{is_marked_by_swimlet} {verdict} {age}"
+            );
             verdicts.pods_pending = None;
             assert!(
                 evidence(&verdicts).is_empty(),

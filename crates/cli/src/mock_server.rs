@@ -63,7 +63,8 @@ pub(super) fn page(
 ) -> Response<Vec<u8>> {
     let number = |key: &str| {
         let mut pairs = form_urlencoded::parse(request.uri.query()?.as_bytes());
-        pairs.find(|it| it.0 == key)?.1.parse::<usize>().ok()
+        let (_, value) = pairs.find(|(name, _)| name == key)?;
+        value.parse::<usize>().ok()
     };
     let from = number("continue").unwrap_or(0);
     let to = number("limit").map_or(total, |limit| total.min(from + limit));
@@ -71,7 +72,7 @@ pub(super) fn page(
     let items = (from..to).map(item).collect::<Vec<_>>().join(",");
     let text = format!(r#"{{"metadata":{metadata},"items":[{items}]}}"#);
     let accepted = request.headers.get("accept-encoding");
-    if text.len() <= GZIP_ABOVE || accepted.is_none_or(|it| it != "gzip") {
+    if text.len() <= GZIP_ABOVE || accepted.is_none_or(|encoding| encoding != "gzip") {
         return Response::new(text.into_bytes());
     }
     let mut packed = GzEncoder::new(Vec::new(), Compression::fast());

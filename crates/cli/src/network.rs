@@ -56,7 +56,7 @@ pub(super) async fn run(cluster: &Cluster, output: Output) -> ExitCode {
 
 /// Whether pod-network monitoring is on, according to the leader, or to a standby if no leader answered.
 fn is_enabled(discovery: &Discovery) -> bool {
-    let settings = discovery.best().map(|status| &status.settings);
+    let settings = discovery.best_status().map(|status| &status.settings);
     settings.is_some_and(|settings| settings["pod-network"]["value"] == "true")
 }
 
@@ -70,7 +70,7 @@ pub(super) async fn pod_network(
     }
     let response = discovery.query_best(cluster, "network").await;
     let overview = response.map(|response| Overview::merge(true, vec![Ok(response)]));
-    Some(overview.and_then(|it| it.pod_network.ok_or(it.pod_network_note)))
+    Some(overview.and_then(|overview| overview.pod_network.ok_or(overview.pod_network_note)))
 }
 
 /// Renders one aggregator's response, for the fuzz targets.
@@ -92,12 +92,12 @@ fn page(
     page.heading("Pod network");
     page.row("Data", &overview.pod_network_note, Tone::Plain);
     if let Some(pods) = &overview.pod_network {
-        findings(&mut page, pods);
-        tables(&mut page, "Pod network", &pods.paths);
+        show_findings(&mut page, pods);
+        show_tables(&mut page, "Pod network", &pods.paths);
     }
     page.heading("Host network");
     page.row("Data", &overview.host_network_note, Tone::Plain);
-    tables(&mut page, "Host network", &overview.host_network);
+    show_tables(&mut page, "Host network", &overview.host_network);
     if !overview.errors.is_empty() {
         page.heading("Missing data");
         overview.errors.iter().for_each(|error| page.bullet(error));
@@ -106,14 +106,14 @@ fn page(
     page
 }
 
-fn findings(page: &mut Page, pods: &PodNetwork) {
+fn show_findings(page: &mut Page, pods: &PodNetwork) {
     for finding in pods.findings.iter().take(LISTED_MAX) {
         page.row("Finding", &describe(finding), Tone::Bad);
     }
     match pods.findings.len() {
         0 => page.row("Findings", "none", Tone::Plain),
         1..=LISTED_MAX => {}
-        all => page.row("", &more(all), Tone::Bad),
+        all => page.row("", &omitted_rows(all), Tone::Bad),
     }
     let all = count(pods.pods, "pod");
     let text = format!("{} of {all} report", pods.reporting);
@@ -133,7 +133,7 @@ fn describe(finding: &Finding) -> String {
     format!("{} for {since}: {}", finding.kind, finding.summary)
 }
 
-fn tables(page: &mut Page, network: &str, paths: &PathTable) {
+fn show_tables(page: &mut Page, network: &str, paths: &PathTable) {
     let path = |path: &PathQuality| {
         let [from, to] = [&path.from, &path.to].map(|name| match name.as_str() {
             "" => "(no zone)",
@@ -143,19 +143,24 @@ fn tables(page: &mut Page, network: &str, paths: &PathTable) {
     };
     let zones = paths.zones.iter().map(path).collect();
     let nodes = paths.worst_nodes.iter();
-    let nodes = nodes.map(|it| row(&it.quality, it.node.clone())).collect();
+    let nodes = nodes
+        .map(|node| row(&node.quality, node.node.clone()))
+        .collect();
     let pairs = paths.worst_pairs.iter().map(path).collect();
     let tables: [(_, _, Vec<_>); 3] = [
         ("zones", "PATH", zones),
         ("worst nodes", "NODE", nodes),
         ("worst pairs", "PATH", pairs),
     ];
-    for (title, column, rows) in tables.into_iter().filter(|it| !it.2.is_empty()) {
+    for (title, column, rows) in tables {
+        if rows.is_empty() {
+            continue;
+        }
         page.heading(&format!("{network}: {title}"));
         let head = ["LOSS", "RTT", "PACKETS", column].map(str::to_owned);
         page.table(&[&[head], &rows[..rows.len().min(LISTED_MAX)]].concat());
         if rows.len() > LISTED_MAX {
-            page.bullet(&more(rows.len()));
+            page.bullet(&omitted_rows(rows.len()));
         }
     }
 }
@@ -168,6 +173,6 @@ fn row(quality: &Quality, names: String) -> [String; 4] {
     [loss, rtt, quality.sent.to_string(), names]
 }
 
-fn more(all: usize) -> String {
+fn omitted_rows(all: usize) -> String {
     format!("and {} more; use -o json to see all", all - LISTED_MAX)
 }

@@ -112,7 +112,8 @@ impl<Spec> Object<Spec> {
 
     /// Whether it is Ready and not being deleted.
     pub(crate) fn is_ready(&self) -> bool {
-        let is_ready = |it: &Condition| it.r#type == "Ready" && it.status == "True";
+        let is_ready =
+            |condition: &Condition| condition.r#type == "Ready" && condition.status == "True";
         self.metadata.deletion_timestamp.is_none() && self.status.conditions.iter().any(is_ready)
     }
 }
@@ -135,8 +136,8 @@ impl PodSpec {
     /// taint eviction controller, the first matching toleration decides, and none means at once.
     pub(crate) fn evicted_after_s(&self) -> Option<u64> {
         let first = self.toleration(UNREACHABLE, "", "NoExecute");
-        let seconds = first.map_or(Some(0), |it| it.toleration_seconds);
-        seconds.map(|it| it.max(0).unsigned_abs())
+        let seconds = first.map_or(Some(0), |toleration| toleration.toleration_seconds);
+        seconds.map(|seconds| seconds.max(0).unsigned_abs())
     }
 
     pub(crate) fn host_ports(&self) -> impl Iterator<Item = i32> {
@@ -150,12 +151,15 @@ impl PodSpec {
     /// Returns the first toleration that matches a taint.
     pub(crate) fn toleration(&self, key: &str, value: &str, effect: &str) -> Option<&Toleration> {
         let allows = |field: &Option<String>, value: &str| {
-            field.as_ref().is_none_or(|it| it.is_empty() || it == value)
+            field
+                .as_ref()
+                .is_none_or(|field| field.is_empty() || field == value)
         };
-        self.tolerations.iter().find(|it| {
-            let value_matches = it.operator.as_deref() == Some("Exists")
-                || (allows(&it.operator, "Equal") && it.value.as_deref().unwrap_or("") == value);
-            allows(&it.key, key) && allows(&it.effect, effect) && value_matches
+        self.tolerations.iter().find(|toleration| {
+            let value_matches = toleration.operator.as_deref() == Some("Exists")
+                || (allows(&toleration.operator, "Equal")
+                    && toleration.value.as_deref().unwrap_or("") == value);
+            allows(&toleration.key, key) && allows(&toleration.effect, effect) && value_matches
         })
     }
 }
@@ -180,8 +184,9 @@ impl Node {
             let mut labels = term.match_expressions.iter().flatten();
             // The name is the only field that Kubernetes supports.
             let mut fields = term.match_fields.iter().flatten();
-            labels.all(|it| satisfies(self.metadata.labels.get(&it.key), it))
-                && fields.all(|it| satisfies(Some(&self.metadata.name), it))
+            labels.all(|requirement| {
+                satisfies(self.metadata.labels.get(&requirement.key), requirement)
+            }) && fields.all(|requirement| satisfies(Some(&self.metadata.name), requirement))
         })
     }
 }
@@ -191,8 +196,8 @@ fn satisfies(value: Option<&String>, requirement: &NodeSelectorRequirement) -> b
     let number = |text: Option<&String>| text?.parse::<i64>().ok();
     let numbers = || number(value).zip(number(values.first()));
     match requirement.operator.as_str() {
-        "In" => value.is_some_and(|it| values.contains(it)),
-        "NotIn" => value.is_none_or(|it| !values.contains(it)),
+        "In" => value.is_some_and(|value| values.contains(value)),
+        "NotIn" => value.is_none_or(|value| !values.contains(value)),
         "Exists" => value.is_some(),
         "DoesNotExist" => value.is_none(),
         "Gt" => numbers().is_some_and(|(value, bound)| value > bound),

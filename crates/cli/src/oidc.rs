@@ -135,7 +135,10 @@ async fn refresh(store: &Store) -> anyhow::Result<String> {
         (ID_TOKEN, tokens.id_token.as_str()),
         (REFRESH_TOKEN, tokens.refresh_token.as_str()),
     ];
-    let new: Vec<_> = new.into_iter().filter(|(_, it)| !it.is_empty()).collect();
+    let new: Vec<_> = new
+        .into_iter()
+        .filter(|(_, token)| !token.is_empty())
+        .collect();
     store.write(file, &new).await?;
     anyhow::ensure!(
         !tokens.id_token.is_empty(),
@@ -144,8 +147,8 @@ async fn refresh(store: &Store) -> anyhow::Result<String> {
     Ok(tokens.id_token)
 }
 
-/// Whether `token` is missing or about to expire. The API server judges one whose expiry is
-/// unreadable.
+/// Whether `token` is missing or about to expire. A token with an unreadable expiry is left
+/// to the API server.
 fn has_expired(token: &str, now: Timestamp) -> bool {
     let expiry = || {
         let claims = token.split('.').nth(1)?.trim_end_matches('=');

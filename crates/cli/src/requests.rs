@@ -1,25 +1,25 @@
-//! Heartbeat requests, proof of life and suspect nodes in words, for `status`, `explain` and `doctor`.
+//! Describes heartbeat requests, proof of life and suspect nodes, for `status`, `explain` and `doctor`.
 
 use super::text::{age, count};
 use swimlet_api::v1;
 
 /// The longest time to mark a crashed node whose kubelet cannot be asked, with the default Lease.
-pub(super) const UNASKED_S: u64 = 15;
+pub(super) const DETECTION_WITHOUT_REQUESTS_S: u64 = 15;
 /// The same with a slow Lease, or none.
-pub(super) const UNASKED_SLOW_LEASE_S: u64 = 60;
+pub(super) const SLOW_LEASE_DETECTION_WITHOUT_REQUESTS_S: u64 = 60;
 
 /// Describes what it costs that a kubelet cannot be asked through its pod.
 pub(super) fn cost_without_requests() -> String {
     format!(
-        "Without heartbeat requests through its pod, a node's crash takes up to {UNASKED_S} s to \
-         detect with default Leases (about 31 s if its agent had stopped), and {UNASKED_SLOW_LEASE_S} s \
+        "Without heartbeat requests through its pod, a node's crash takes up to {DETECTION_WITHOUT_REQUESTS_S} s to \
+         detect with default Leases (about 31 s if its agent had stopped), and {SLOW_LEASE_DETECTION_WITHOUT_REQUESTS_S} s \
          with slow ones. If its Node cannot carry them either, a live node with a slow Lease and \
          no peers can be marked after 50 s"
     )
 }
 
 /// Whether the aggregator may send heartbeat requests through Nodes. Older releases lack the setting.
-pub(super) fn asks_through_nodes(status: &v1::Status) -> bool {
+pub(super) fn sends_requests_through_nodes(status: &v1::Status) -> bool {
     status.settings["node-requests"]["value"] == "true"
 }
 

@@ -27,7 +27,7 @@ const ZONES_MAX: usize = 24;
 const NODES_MAX: usize = 20;
 
 /// The meaning of `covered-by-none`.
-pub(super) const AGENTS_LEFT: &str =
+pub(super) const AGENTS_SHUT_DOWN: &str =
     "most agents shut down, so failures of their nodes take longer to detect";
 
 /// The command's data, and its JSON output.
@@ -63,7 +63,7 @@ impl Overview {
         let failed_mark = down.as_ref().and_then(|down| down.failed_mark.clone());
         let (down, unmarked) = down.map(|down| (down.all, down.unmarked)).unzip();
         if let Some(down) = &down {
-            discovery.blame_down_nodes(down);
+            discovery.attribute_errors_to_down_nodes(down);
         }
         let is_listed =
             |node: &v1::Standing| down.as_ref().is_some_and(|all| all.contains(&node.name));
@@ -93,9 +93,12 @@ impl Overview {
 /// Queries the cluster and prints the result.
 pub(super) async fn run(cluster: &Cluster, output: Output) -> ExitCode {
     let (mut discovery, fences) = tokio::join!(Discovery::run(cluster), fencing::list(cluster));
-    let fences = fencing::open(&fencing::or_report(fences, &mut discovery), cluster.now());
+    let fences = fencing::open(
+        &fencing::or_record_error(fences, &mut discovery),
+        cluster.now(),
+    );
     let (mut nodes, mut down) = (Vec::new(), None);
-    if discovery.best().is_some() {
+    if discovery.best_status().is_some() {
         let (verdicts, live) = tokio::join!(
             discovery.query_best::<v1::Verdicts>(cluster, "verdicts"),
             discovery.query_best::<v1::live::Update>(cluster, "live"),
@@ -116,7 +119,7 @@ pub(super) async fn run(cluster: &Cluster, output: Output) -> ExitCode {
         ..Overview::new(discovery, nodes, fences, down)
     };
     super::print(output, &cluster.namespace, &overview, || page(&overview));
-    if overview.discovery.best().is_some() {
+    if overview.discovery.best_status().is_some() {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE
@@ -145,7 +148,7 @@ pub(super) fn page_of(status: v1::Status, verdicts: v1::Verdicts) -> Page {
 fn page(overview: &Overview) -> Page {
     let discovery = &overview.discovery;
     let mut page = Page::default();
-    let best = discovery.best();
+    let best = discovery.best_status();
     match best {
         Some(status) => page.heading(&format!(
             "swimlet {} in cluster {}, as seen by aggregator {}",
@@ -158,14 +161,14 @@ fn page(overview: &Overview) -> Page {
     if let Some(overload) = &overview.overload {
         page.row("CPU", &overload.to_string(), Tone::Bad);
     }
-    leader(&mut page, discovery);
+    show_leader(&mut page, discovery);
     if let Some(status) = best {
         show_marking(&mut page, status);
         show_nodes_and_zones(&mut page, status);
     }
     show_unhealthy_nodes(&mut page, overview);
     fencing::table(&mut page, &overview.fences);
-    aggregators(&mut page, &discovery.aggregators);
+    show_aggregators(&mut page, &discovery.aggregators);
     show_errors(&mut page, discovery);
     page
 }
@@ -185,13 +188,13 @@ pub(super) fn remaining_detection(standby: Option<&v1::Status>) -> &'static str 
 fn restricting_breakers(status: &v1::Status) -> Vec<&str> {
     let suppressed = status.nodes.by_verdict.get(Verdict::Withheld.as_str());
     let suppressed = suppressed.is_some_and(|count| *count > 0);
-    breakers(status, |brake| brake != "graded" || suppressed)
+    breakers(status, |breaker| breaker != "graded" || suppressed)
 }
 
 /// Names the `wanted` circuit breakers that restrict marking.
 pub(super) fn breakers(status: &v1::Status, wanted: impl Fn(&str) -> bool) -> Vec<&str> {
-    let labels = status.brakes.iter().filter(|brake| wanted(brake));
-    let named = labels.filter_map(|brake| match brake.as_str() {
+    let labels = status.brakes.iter().filter(|breaker| wanted(breaker));
+    let named = labels.filter_map(|breaker| match breaker.as_str() {
         "paused" | "covered-by-none" => None,
         "share" => Some("share (a pool's maxMarked)"),
         other => Some(other),
@@ -200,11 +203,14 @@ pub(super) fn breakers(status: &v1::Status, wanted: impl Fn(&str) -> bool) -> Ve
 }
 
 /// Whether most agents have shut down. It is listed with the circuit breakers, but only warns.
-pub(super) fn agents_left(status: &v1::Status) -> bool {
-    status.brakes.iter().any(|brake| brake == "covered-by-none")
+pub(super) fn most_agents_shut_down(status: &v1::Status) -> bool {
+    status
+        .brakes
+        .iter()
+        .any(|breaker| breaker == "covered-by-none")
 }
 
-fn leader(page: &mut Page, discovery: &Discovery) {
+fn show_leader(page: &mut Page, discovery: &Discovery) {
     let leads = discovery
         .aggregators
         .iter()
@@ -224,7 +230,7 @@ pub(super) fn describe_lease(discovery: &Discovery) -> String {
     };
     let seconds = lease
         .renewed_s_ago
-        .map(|s| u64::try_from(s).unwrap_or_default());
+        .map(|seconds| u64::try_from(seconds).unwrap_or_default());
     let renewed = seconds.map_or_else(
         || "never renewed".to_owned(),
         |seconds| format!("last renewed {} ago", age(seconds * 1_000)),
@@ -258,7 +264,7 @@ fn show_marking(page: &mut Page, status: &v1::Status) {
         &format!("{mode}; profile {}", status.profile),
         Tone::Plain,
     );
-    node_mark_delay(page, status);
+    show_node_mark_delay(page, status);
     for policy in &status.policies {
         let nodes = count(policy.nodes as u64, "node");
         let text = format!("{}: {} on {nodes}", policy.name, policy.mode);
@@ -271,18 +277,18 @@ fn show_marking(page: &mut Page, status: &v1::Status) {
             Tone::Warning,
         );
     }
-    let brakes = restricting_breakers(status);
-    if brakes.is_empty() {
+    let breakers = restricting_breakers(status);
+    if breakers.is_empty() {
         page.row("Breakers", "none", Tone::Plain);
     } else {
-        let text = format!("{}: marking is restricted", brakes.join(", "));
+        let text = format!("{}: marking is restricted", breakers.join(", "));
         page.row("Breakers", &text, Tone::Bad);
     }
     if let Some(nodes) = status.shared_cause {
         page.row("Shared cause", &requests::shared_cause(nodes), Tone::Bad);
     }
-    if agents_left(status) {
-        page.row("Warning", AGENTS_LEFT, Tone::Bad);
+    if most_agents_shut_down(status) {
+        page.row("Warning", AGENTS_SHUT_DOWN, Tone::Bad);
     }
     let writes = &status.writes;
     let mut text = format!(
@@ -297,28 +303,28 @@ fn show_marking(page: &mut Page, status: &v1::Status) {
         text.push_str("; the API server is not responding");
     }
     page.row("Writes", &text, Tone::Plain);
-    regime(page, &status.regime);
-    if let Some(seen) = &status.heartbeat_requests {
-        heartbeat_requests(page, seen);
+    show_regime(page, &status.regime);
+    if let Some(requests) = &status.heartbeat_requests {
+        show_heartbeat_requests(page, requests);
     }
-    if let Some(seen) = &status.proof {
-        proof(page, seen);
+    if let Some(proof) = &status.proof {
+        show_proof(page, proof);
     }
 }
 
-fn node_mark_delay(page: &mut Page, status: &v1::Status) {
+fn show_node_mark_delay(page: &mut Page, status: &v1::Status) {
     if let Some((delay, _)) = aggregators::node_mark_delay(status) {
         let text = format!("pods are marked first, and the Node {delay} after a failure began");
         page.row("Delay", &text, Tone::Plain);
     }
 }
 
-fn proof(page: &mut Page, seen: &v1::ProofOfLife) {
-    let all = requests::needing_proof(seen);
+fn show_proof(page: &mut Page, proof: &v1::ProofOfLife) {
+    let all = requests::needing_proof(proof);
     if all > 0 {
         let nodes = count(all, "node");
-        let text = format!("the check passes on {} of {nodes}", seen.passing);
-        let all_pass = seen.passing == all;
+        let text = format!("the check passes on {} of {nodes}", proof.passing);
+        let all_pass = proof.passing == all;
         page.row(
             "Proof",
             &text,
@@ -327,46 +333,50 @@ fn proof(page: &mut Page, seen: &v1::ProofOfLife) {
     }
 }
 
-fn heartbeat_requests(page: &mut Page, seen: &v1::HeartbeatRequests) {
-    if !seen.enabled {
+fn show_heartbeat_requests(page: &mut Page, totals: &v1::HeartbeatRequests) {
+    if !totals.enabled {
         return page.row("Kubelets", "heartbeat requests are off", Tone::Plain);
     }
     let text = format!(
         "{} for a heartbeat; {} sent, {} answered, {} failed",
-        requests::coverage(seen),
-        count(seen.sent, "request"),
-        seen.echoes,
-        seen.failed
+        requests::coverage(totals),
+        count(totals.sent, "request"),
+        totals.echoes,
+        totals.failed
     );
-    let tone = if seen.failing { Tone::Bad } else { Tone::Plain };
+    let tone = if totals.failing {
+        Tone::Bad
+    } else {
+        Tone::Plain
+    };
     page.row("Kubelets", &text, tone);
 }
 
-fn regime(page: &mut Page, seen: &v1::RegimeStatus) {
-    let Some(regime) = &seen.regime else {
+fn show_regime(page: &mut Page, report: &v1::RegimeStatus) {
+    let Some(regime) = &report.regime else {
         page.row(
             "Regime",
-            &format!("not known yet: {}", seen.because),
+            &format!("not known yet: {}", report.because),
             Tone::Plain,
         );
         return;
     };
     let text = format!(
         "{regime}: {} {:.1} Lease renewals per second, {:.1} saved",
-        seen.because,
-        seen.leases_per_s,
-        saved(seen)
+        report.because,
+        report.leases_per_s,
+        saved_writes_per_s(report)
     );
     page.row("Regime", &text, Tone::Plain);
-    if seen.unsafe_flaps.is_some() {
+    if report.unsafe_flaps.is_some() {
         let text = "healthy nodes flap or will flap; run `swimlet doctor` for the fix";
         page.row("", text, Tone::Bad);
     }
 }
 
 /// Returns the Lease writes per second that longer Leases save.
-fn saved(seen: &v1::RegimeStatus) -> f64 {
-    (seen.leases_standard_per_s - seen.leases_per_s).max(0.0)
+fn saved_writes_per_s(report: &v1::RegimeStatus) -> f64 {
+    (report.leases_standard_per_s - report.leases_per_s).max(0.0)
 }
 
 fn show_nodes_and_zones(page: &mut Page, status: &v1::Status) {
@@ -387,7 +397,10 @@ fn show_nodes_and_zones(page: &mut Page, status: &v1::Status) {
     let text = format!("{all}: {}", verdicts.join(", "));
     page.row("Nodes", &text, Tone::Plain);
     let states = |states: &std::collections::BTreeMap<String, u32>| {
-        let states: Vec<_> = states.iter().map(|(s, n)| format!("{n} {s}")).collect();
+        let states: Vec<_> = states
+            .iter()
+            .map(|(state, members)| format!("{members} {state}"))
+            .collect();
         if states.is_empty() {
             "none".to_owned()
         } else {
@@ -429,8 +442,8 @@ fn show_unhealthy_nodes(page: &mut Page, overview: &Overview) {
     rows.extend(nodes.iter().take(NODES_MAX).map(|node| {
         // `since_ms` is the age of the verdict, not of the suspicion.
         let (since, mut verdict) = if is_suspect(node) {
-            let accusers = count(as_u64(node.accusers), "member");
-            ("-".to_owned(), format!("Suspect (reported by {accusers})"))
+            let reporters = count(as_u64(node.accusers), "member");
+            ("-".to_owned(), format!("Suspect (reported by {reporters})"))
         } else {
             (
                 age(node.since_ms),
@@ -444,8 +457,8 @@ fn show_unhealthy_nodes(page: &mut Page, overview: &Overview) {
                 "; down: Ready=Unknown"
             });
         }
-        if let Some(left) = node.node_mark_in_ms {
-            verdict = format!("{verdict}; pods only, the Node in {}", age(left));
+        if let Some(remaining_ms) = node.node_mark_in_ms {
+            verdict = format!("{verdict}; pods only, the Node in {}", age(remaining_ms));
         }
         let request = node.heartbeat_request.as_ref();
         if let Some(request) = request.filter(|request| request.asked_ms_ago.is_some()) {
@@ -461,7 +474,7 @@ fn show_unhealthy_nodes(page: &mut Page, overview: &Overview) {
     page.paragraph("Run `swimlet explain NODE` for details.");
 }
 
-fn aggregators(page: &mut Page, aggregators: &[AggregatorPod]) {
+fn show_aggregators(page: &mut Page, aggregators: &[AggregatorPod]) {
     if aggregators.is_empty() {
         return;
     }
@@ -496,14 +509,14 @@ pub(super) fn show_errors(page: &mut Page, discovery: &Discovery) {
             page.bullet(error);
         }
     }
-    if !discovery.missing_rights.is_empty() {
+    if !discovery.missing_permissions.is_empty() {
         page.heading("Your account is not allowed to");
-        for permission in &discovery.missing_rights {
+        for permission in &discovery.missing_permissions {
             page.bullet(permission);
         }
         page.paragraph(&format!("{GRANT_HINT}."));
     }
-    if discovery.best().is_none() && !discovery.may_have_leader() {
+    if discovery.best_status().is_none() && !discovery.may_have_leader() {
         page.paragraph("Run `swimlet doctor` to diagnose the problem.");
     }
 }
@@ -533,7 +546,7 @@ mod tests {
                 renewed_s_ago,
                 ..Default::default()
             });
-            let text = words(&Overview::new(discovery, Vec::new(), Vec::new(), None));
+            let text = page_text(&Overview::new(discovery, Vec::new(), Vec::new(), None));
             assert!(text.starts_with("swimlet: your account may not"), "{text}");
             assert!(text.contains(expected), "{text}");
         }
@@ -555,7 +568,7 @@ mod tests {
                     status: Some(v1::Status::default()),
                     ..AggregatorPod::default()
                 }));
-            let text = words(&Overview::new(discovery, Vec::new(), Vec::new(), None));
+            let text = page_text(&Overview::new(discovery, Vec::new(), Vec::new(), None));
             assert!(text.contains(expected), "{text}");
             assert!(text.contains("allow TCP 10273"), "{text}");
             assert!(text.contains("may not use a port-forward"), "{text}");
@@ -565,7 +578,7 @@ mod tests {
 
     #[test]
     fn a_shared_cause_restricts_and_departed_agents_only_warn() {
-        let words = |shared_cause: Option<u64>| {
+        let page_text = |shared_cause: Option<u64>| {
             let status = serde_json::json!({
                 "leads": true, "edge": {"api_answers": true, "nodes_fresh": true},
                 "brakes": ["covered-by-none"], "shared_cause": shared_cause,
@@ -575,11 +588,11 @@ mod tests {
             let page = page_of(status, v1::Verdicts::default()).plain();
             page.split_whitespace().collect::<Vec<_>>().join(" ")
         };
-        let warned = words(None);
+        let warned = page_text(None);
         for part in ["State Working", "most agents shut down", "2 of 6 nodes"] {
             assert!(warned.contains(part), "{warned}");
         }
-        let restricted = words(Some(4));
+        let restricted = page_text(Some(4));
         for part in ["State Restricted", "4 nodes lack proof of life"] {
             assert!(restricted.contains(part), "{restricted}");
         }
@@ -619,7 +632,7 @@ mod tests {
         Overview::new(discovery, nodes, Vec::new(), Some(live.into()))
     }
 
-    fn words(overview: &Overview) -> String {
+    fn page_text(overview: &Overview) -> String {
         let page = page(overview).plain();
         page.split_whitespace().collect::<Vec<_>>().join(" ")
     }
@@ -635,7 +648,7 @@ mod tests {
             ("Left", "True"),
         ];
         let mut overview = overview(&cells, &[]);
-        let text = words(&overview);
+        let text = page_text(&overview);
         assert!(text.contains("Working: 4 of 6 nodes down Leader"), "{text}");
         assert_eq!(text.matches("down: Ready=Unknown").count(), 4, "{text}");
         assert_eq!(Vec::from_iter(&overview.down_unchecked), ["n4"]);
@@ -646,7 +659,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_that_witnesses_find_silent_is_never_shown_as_well() {
+    fn a_host_that_witnesses_find_silent_is_never_shown_as_healthy() {
         let unmarked = "Working: 1 of 2 nodes down (1 not marked)";
         let cut_off = "Working: 0 of 2 nodes down, 1 cut off from peers";
         for (verdict, silent, expected, tone) in [
@@ -659,7 +672,7 @@ mod tests {
         ] {
             let overview = overview(&[("Alive", "True"), (verdict, "True")], silent);
             assert_eq!(state(&overview), (expected.to_owned(), tone), "{verdict}");
-            let text = words(&overview);
+            let text = page_text(&overview);
             let rows = text.matches("down: silent to its peers").count();
             assert_eq!(rows, silent.len(), "{text}");
         }

@@ -75,7 +75,7 @@ impl Page {
     fn table_within<const N: usize>(&mut self, rows: &[[String; N]], columns: usize) {
         let rows: Vec<[String; N]> = rows
             .iter()
-            .map(|row| row.each_ref().map(|c| sanitize(c)))
+            .map(|row| row.each_ref().map(|cell| sanitize(cell)))
             .collect();
         let width = |column: usize| {
             let cells = rows

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use swimlet_cluster::Fault;
 
 use crate::cluster::Cluster;
-use crate::pages;
+use crate::pagination;
 
 /// A webhook configuration. Mutating webhooks have all the fields of validating ones.
 #[derive(Deserialize)]
@@ -21,24 +21,24 @@ struct Configuration {
 
 /// Returns the mutating and validating webhooks, each named `configuration/webhook`.
 pub(crate) async fn list(cluster: &Cluster) -> Result<Vec<ValidatingWebhook>, Fault> {
-    let mut found = Vec::new();
+    let mut webhooks = Vec::new();
     for kind in ["mutating", "validating"] {
         let path = format!("/apis/admissionregistration.k8s.io/v1/{kind}webhookconfigurations");
         let add = |configuration: Configuration| {
             let owner = configuration.metadata.name.unwrap_or_default();
             for mut webhook in configuration.webhooks {
                 webhook.name = format!("{owner}/{}", webhook.name);
-                found.push(webhook);
+                webhooks.push(webhook);
             }
         };
-        pages::each(cluster, &path, None, add).await?;
+        pagination::for_each(cluster, &path, None, add).await?;
     }
-    Ok(found)
+    Ok(webhooks)
 }
 
 pub(crate) fn selects(selector: Option<&LabelSelector>, labels: &BTreeMap<String, String>) -> bool {
     let selector = Selector::try_from(selector.cloned().unwrap_or_default());
-    selector.map_or(true, |it| it.matches(labels))
+    selector.map_or(true, |selector| selector.matches(labels))
 }
 
 /// Whether a rule matches a request for `pods` or `nodes`. Follows `Matcher` in
@@ -49,22 +49,29 @@ pub(crate) fn sees(
     resource: &str,
     subresource: &str,
 ) -> bool {
-    let is = |pattern: &str, value: &str| pattern == "*" || pattern == value;
-    let has = |list: &Option<Vec<String>>, value| list.iter().flatten().any(|it| is(it, value));
+    let matches_pattern = |pattern: &str, value: &str| pattern == "*" || pattern == value;
+    let lists = |list: &Option<Vec<String>>, value| {
+        list.iter()
+            .flatten()
+            .any(|pattern| matches_pattern(pattern, value))
+    };
     let scope = if resource == "nodes" {
         "Cluster"
     } else {
         "Namespaced"
     };
     webhook.rules.iter().flatten().any(|rule| {
-        let has_resource = rule.resources.iter().flatten().any(|it| {
-            let (main, sub) = it.split_once('/').unwrap_or((it, ""));
-            is(main, resource) && is(sub, subresource)
+        let has_resource = rule.resources.iter().flatten().any(|pattern| {
+            let (main, sub) = pattern.split_once('/').unwrap_or((pattern, ""));
+            matches_pattern(main, resource) && matches_pattern(sub, subresource)
         });
         has_resource
-            && has(&rule.operations, operation)
-            && has(&rule.api_groups, "")
-            && has(&rule.api_versions, "v1")
-            && rule.scope.as_ref().is_none_or(|it| is(it, scope))
+            && lists(&rule.operations, operation)
+            && lists(&rule.api_groups, "")
+            && lists(&rule.api_versions, "v1")
+            && rule
+                .scope
+                .as_ref()
+                .is_none_or(|pattern| matches_pattern(pattern, scope))
     })
 }

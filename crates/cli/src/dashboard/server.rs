@@ -75,11 +75,11 @@ impl UrlSecret {
     fn matches_path(&self, path: &str) -> bool {
         let secret = self.to_string();
         let given = path.split('/').nth(1).unwrap_or_default();
-        let differ = secret
+        let difference = secret
             .bytes()
             .zip(given.bytes())
-            .fold(0, |d, (a, b)| d | (a ^ b));
-        given.len() == secret.len() && differ == 0
+            .fold(0, |bits, (expected, actual)| bits | (expected ^ actual));
+        given.len() == secret.len() && difference == 0
     }
 }
 
@@ -147,7 +147,7 @@ async fn live(
     let is_revision = |after: &String| {
         after
             .bytes()
-            .all(|b| b == b'-' || b.is_ascii_alphanumeric())
+            .all(|byte| byte == b'-' || byte.is_ascii_alphanumeric())
     };
     to_response(upstream.live(after.filter(is_revision).as_deref()).await)
 }

@@ -11,12 +11,12 @@ use serde_json::{Value, json};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
-use super::super::aggregators::{Discovery, QUERY_TIMEOUT};
-use super::super::cluster::Cluster;
-use super::super::fencing::{self, Fence};
-use super::super::history;
-use super::super::network::overview::Overview;
-use super::super::status::describe_lease;
+use crate::aggregators::{Discovery, QUERY_TIMEOUT};
+use crate::cluster::Cluster;
+use crate::fencing::{self, Fence};
+use crate::history;
+use crate::network::overview::Overview;
+use crate::status::describe_lease;
 use swimlet_api::v1::live::Head;
 
 /// An aggregator ends a long poll after 3 s.
@@ -44,7 +44,8 @@ pub(super) struct UpstreamError {
     unknown: bool,
     #[serde(rename = "troubles")]
     errors: Vec<String>,
-    missing_rights: Vec<String>,
+    #[serde(rename = "missing_rights")]
+    missing_permissions: Vec<String>,
 }
 
 /// The open fences, or why they are not known.
@@ -142,7 +143,7 @@ impl Upstream {
             self.discovery.send_if_modified(|current| {
                 let is_same = current
                     .as_ref()
-                    .is_some_and(|it| Arc::ptr_eq(it, &discovery));
+                    .is_some_and(|current| Arc::ptr_eq(current, &discovery));
                 is_same && current.take().is_some()
             });
             self.rediscover.notify_one();
@@ -168,6 +169,6 @@ fn upstream_error(discovery: &Discovery, why: String) -> UpstreamError {
         leader: describe_lease(discovery),
         unknown: discovery.may_have_leader(),
         errors: discovery.errors.clone(),
-        missing_rights: discovery.missing_rights.clone(),
+        missing_permissions: discovery.missing_permissions.clone(),
     }
 }

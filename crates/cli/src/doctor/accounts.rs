@@ -1,4 +1,4 @@
-//! Finds what a sync or a cleanup has done to the ServiceAccounts and their bindings.
+//! Finds ServiceAccounts and bindings that a GitOps sync or a cleanup has replaced or deleted.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use super::workloads::AGGREGATORS;
 use super::{Check, Health};
 use crate::aggregators::AggregatorPod;
 use crate::cluster::{API_TIMEOUT, Cluster};
-use crate::pages;
+use crate::pagination;
 
 const NAME: &str = "service accounts";
 /// A token lasts an hour, and the kubelet replaces it after 48 minutes.
@@ -34,7 +34,7 @@ impl Accounts {
             created.extend(at.map(|at| (account.name_any(), at.0)));
         };
         let path = format!("/api/v1/namespaces/{}/serviceaccounts", cluster.namespace);
-        let listed = pages::each(cluster, &path, None, add).await;
+        let listed = pagination::for_each(cluster, &path, None, add).await;
         let mut missing_bindings = Vec::new();
         for namespace in [None, Some(&*cluster.namespace), Some("kube-node-lease")] {
             let (path, name) = match namespace {
@@ -60,7 +60,7 @@ impl Accounts {
     }
 }
 
-/// Returns only findings. `apply` applies the manifests again.
+/// Returns only the checks that do not pass. `apply` is the command that reapplies the manifests.
 pub(super) fn checks(facts: &Facts, apply: &str) -> impl Iterator<Item = Check> + use<> {
     let is_installed = !facts.workloads.lacks_aggregators;
     let checks = is_installed.then(|| [accounts(facts, apply), bindings(facts, apply)]);
@@ -87,7 +87,7 @@ fn accounts(facts: &Facts, apply: &str) -> Option<Check> {
             "deleted: {}. Create them again, and then restart their pods",
             missing.join(", ")
         );
-        return Some(Check::broken(NAME, reason).next(apply));
+        return Some(Check::failed(NAME, reason).next(apply));
     }
     (!replaced.is_empty()).then(|| {
         let reason = format!(
@@ -107,15 +107,16 @@ fn accounts(facts: &Facts, apply: &str) -> Option<Check> {
 /// Other bindings may grant the same permissions, so a missing one counts only with a denial.
 fn bindings(facts: &Facts, apply: &str) -> Option<Check> {
     let missing = &facts.accounts.missing_bindings;
-    let status = facts.discovery.best();
-    let lacked = status.and_then(|status| status.edge.missing_rights.as_ref());
-    let is_denied = lacked.is_some_and(|all| !all.is_empty()) || aggregators_report(facts, DENIED);
+    let status = facts.discovery.best_status();
+    let permissions = status.and_then(|status| status.edge.missing_rights.as_ref());
+    let is_denied =
+        permissions.is_some_and(|missing| !missing.is_empty()) || aggregators_report(facts, DENIED);
     (is_denied && !missing.is_empty()).then(|| {
         let reason = format!(
             "the aggregators lack permissions, because these are missing: {}",
             missing.join(", ")
         );
-        Check::broken("bindings", reason).next(apply)
+        Check::failed("bindings", reason).next(apply)
     })
 }
 

@@ -78,7 +78,10 @@ impl Admission {
 /// sets. Its `test` operations are left out, so that a concurrent real request cannot fail the dry run.
 fn next_request(pod: &Pod) -> Option<(Value, i64)> {
     let patch = request_patch(pod)?;
-    let write = patch.as_array()?.iter().find(|it| it["op"] != "test")?;
+    let write = patch
+        .as_array()?
+        .iter()
+        .find(|operation| operation["op"] != "test")?;
     Some((json!([write]), write["value"].as_i64()?))
 }
 
@@ -106,7 +109,7 @@ async fn dry_run(cluster: &Cluster, pod: &Pod) -> DryRun {
         Ok(patched) => {
             let tolerations = patched.spec.and_then(|spec| spec.tolerations);
             let mut tolerations = tolerations.iter().flatten();
-            if tolerations.any(|it| it.toleration_seconds == Some(seconds)) {
+            if tolerations.any(|toleration| toleration.toleration_seconds == Some(seconds)) {
                 DryRun::Admitted
             } else {
                 DryRun::Reverted
@@ -134,11 +137,13 @@ async fn webhooks(cluster: &Cluster, pod: &Pod) -> Result<Vec<Webhook>, Fault> {
     let namespaces: Api<Namespace> = Api::all(cluster.client.clone());
     let namespace = cluster.call(namespaces.get(&cluster.namespace)).await?;
     let all = webhooks::list(cluster).await?.into_iter();
-    let selected = all.filter(|it| {
-        selects(it.namespace_selector.as_ref(), namespace.labels())
-            && selects(it.object_selector.as_ref(), pod.labels())
+    let selected = all.filter(|webhook| {
+        selects(webhook.namespace_selector.as_ref(), namespace.labels())
+            && selects(webhook.object_selector.as_ref(), pod.labels())
     });
-    Ok(selected.filter_map(|it| Webhook::for_pods(&it)).collect())
+    Ok(selected
+        .filter_map(|webhook| Webhook::for_pods(&webhook))
+        .collect())
 }
 
 impl Webhook {

@@ -15,7 +15,7 @@ use crate::cluster::Cluster;
 use crate::enforcement::all_are_enforced;
 use crate::fencing::list;
 use crate::objects::{Metadata, Node, Pod, TOLERATION_MIN_S};
-use crate::pages;
+use crate::pagination;
 
 /// The recommended delay. Kubernetes alone never marks a Node sooner.
 pub(super) const DELAY_S: u64 = 40;
@@ -36,7 +36,7 @@ pub(super) struct BriefOutages {
     pub(super) evicted: Sample,
     /// Longhorn's managers, and its servers of shared volumes.
     pub(super) longhorn: Sample,
-    /// CloudNativePG's instances that no selector covers, unless their annotation settles it.
+    /// CloudNativePG's instances that no selector covers, unless their annotation decides the matter.
     pub(super) postgres: Sample,
     /// Kueue's controller, if it may replace nodes that lack the delay.
     pub(super) kueue: Option<String>,
@@ -56,7 +56,7 @@ impl BriefOutages {
     /// Returns `None` if there is nothing to report. Unless all pods are needed, it reads only those
     /// of CloudNativePG, and only if the selectors may miss them.
     pub(super) async fn gather(cluster: &Cluster, discovery: &Discovery) -> Option<Self> {
-        let (needs_all, status) = (needs_all_pods(discovery), discovery.best());
+        let (needs_all, status) = (needs_all_pods(discovery), discovery.best_status());
         let selectors = status.map_or_else(PodSelectors::shipped, pod_selectors);
         let mut uncovered = Vec::from(POSTGRES_ROLES);
         uncovered.retain(|&role| {
@@ -66,33 +66,43 @@ impl BriefOutages {
         if !needs_all && uncovered.is_empty() {
             return None;
         }
-        let by_policy = OptionFuture::from(status.map(|it| delayed_nodes(cluster, it))).await;
-        let by_policy = by_policy.flatten();
-        let by_setting = status.is_some_and(is_delayed);
-        let (mut found, mut kueue) = (Self::default(), Kueue::default());
+        let nodes_delayed_by_policy =
+            OptionFuture::from(status.map(|status| delayed_nodes(cluster, status))).await;
+        let nodes_delayed_by_policy = nodes_delayed_by_policy.flatten();
+        let is_delayed_by_setting = status.is_some_and(is_delayed);
+        let (mut outages, mut kueue) = (Self::default(), Kueue::default());
         let mut add = |pod: Pod| {
             let node = &pod.spec.node_name;
             let has_delay = |nodes: &BTreeSet<_>| node.is_empty() || nodes.contains(node);
-            let is_delayed = by_policy.as_ref().map_or(by_setting, has_delay);
+            let is_delayed = nodes_delayed_by_policy
+                .as_ref()
+                .map_or(is_delayed_by_setting, has_delay);
             kueue.add(&pod.metadata, is_delayed);
-            found.add(&pod, &selectors, is_delayed);
+            outages.add(&pod, &selectors, is_delayed);
         };
         let listed = if needs_all {
-            pages::each(cluster, PODS, Some(UNFINISHED), add).await
+            pagination::for_each(cluster, PODS, Some(UNFINISHED), add).await
         } else {
             let (mut listed, bar) = (Ok(()), ProgressBar::hidden());
             for role in uncovered {
                 let selector = Some(("labelSelector", role));
-                let list =
-                    pages::each_within(cluster, PODS, selector, QUERY_TIMEOUT, &bar, &mut add);
+                let list = pagination::for_each_within(
+                    cluster,
+                    PODS,
+                    selector,
+                    QUERY_TIMEOUT,
+                    &bar,
+                    &mut add,
+                );
                 listed = listed.and(list.await);
             }
             listed
         };
-        found.fault = listed.err();
-        let has_delayed_nodes = by_policy.map_or(by_setting, |nodes| !nodes.is_empty());
-        found.kueue = kueue.affected(cluster, has_delayed_nodes).await;
-        (needs_all || found.postgres.count > 0).then_some(found)
+        outages.fault = listed.err();
+        let has_delayed_nodes =
+            nodes_delayed_by_policy.map_or(is_delayed_by_setting, |nodes| !nodes.is_empty());
+        outages.kueue = kueue.affected(cluster, has_delayed_nodes).await;
+        (needs_all || outages.postgres.count > 0).then_some(outages)
     }
 
     fn add(
@@ -107,10 +117,10 @@ impl BriefOutages {
             return;
         }
         // `false` is the user's decision, and any other value takes effect only with a delay.
-        let is_settled = annotations.contains_key(WAIT_FOR_NODE_ANNOTATION)
+        let is_decided_by_annotation = annotations.contains_key(WAIT_FOR_NODE_ANNOTATION)
             && (is_delayed || !waits_for_node(annotations));
         let is_instance = |role| metadata.label(role) == POSTGRES_INSTANCE;
-        if POSTGRES_ROLES.into_iter().any(is_instance) && !is_settled {
+        if POSTGRES_ROLES.into_iter().any(is_instance) && !is_decided_by_annotation {
             self.postgres.add(metadata);
         }
         if is_delayed {
@@ -118,7 +128,7 @@ impl BriefOutages {
         }
         let is_evicted = spec
             .evicted_after_s()
-            .is_some_and(|it| it < TOLERATION_MIN_S);
+            .is_some_and(|seconds| seconds < TOLERATION_MIN_S);
         if is_evicted {
             self.evicted.add(metadata);
         }
@@ -136,14 +146,14 @@ async fn delayed_nodes(cluster: &Cluster, status: &v1::Status) -> Option<BTreeSe
     let policies = list::<NodeLivenessPolicy>(cluster).await.ok()?;
     policies
         .iter()
-        .find_map(|it| it.spec.node_mark_delay_seconds)?;
+        .find_map(|policy| policy.spec.node_mark_delay_seconds)?;
     let (_, default) = node_mark_delay(status).unwrap_or_default();
     let mut nodes = BTreeSet::new();
     let add = |Node { metadata, .. }| {
         let delay = resolve(&policies, &metadata.labels).node_mark_delay(default);
         nodes.extend((delay.as_secs() >= DELAY_S).then_some(metadata.name));
     };
-    pages::each(cluster, "/api/v1/nodes", None, add)
+    pagination::for_each(cluster, "/api/v1/nodes", None, add)
         .await
         .ok()?;
     Some(nodes)
@@ -164,7 +174,7 @@ impl Sample {
 /// Whether reading all pods is worth its cost: before the installation, and while nodes are still
 /// observed without the delay. Aggregators that do not respond are more urgent.
 pub(super) fn needs_all_pods(discovery: &Discovery) -> bool {
-    match discovery.best() {
+    match discovery.best_status() {
         Some(status) => !all_are_enforced(status) && !is_delayed(status),
         None => discovery.aggregators.is_empty(),
     }

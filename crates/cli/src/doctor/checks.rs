@@ -31,12 +31,12 @@ use jiff::Timestamp;
 
 use self::heartbeats::Heartbeats;
 use self::writes::{holds, pause_and_breakers};
-use super::super::down::{is_cut_off, is_down};
-use super::super::status::GRANT_HINT;
-use super::super::text::{age, as_u64, count};
 use super::facts::{Facts, NodeFacts};
 use super::workloads::AGENTS;
 use super::{Check, Health, accounts, node_webhooks};
+use crate::down::{is_cut_off, is_down};
+use crate::status::GRANT_HINT;
+use crate::text::{age, as_u64, count};
 use swimlet_api::v1;
 
 /// The oldest minor version of Kubernetes that `.ci/compat` tests.
@@ -54,7 +54,7 @@ const CERTIFICATE_MIN_S: i64 = 24 * 3_600;
 const CERTIFICATE_SHORT_S: u64 = 48 * 3_600;
 /// Applying the shipped manifests instead would reset the user's image and cluster ID.
 const APPLY: &str = "kubectl apply -k my-cluster   # your kustomization, or helm upgrade";
-const OPEN_MESH: &str = "If the agents run, allow the mesh's ports between all nodes (by default UDP \
+const MESH_PORTS_HINT: &str = "If the agents run, allow the mesh's ports between all nodes (by default UDP \
                          10270 and 10271): docs/operate/network-policies.md";
 /// The maximum number of names in a finding.
 const NAMES_MAX: usize = 5;
@@ -76,7 +76,7 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
     checks.extend(rollouts::checks(facts));
     checks.extend(settings::checks(facts));
     checks.extend(fencing::all(facts));
-    let Some(status) = facts.discovery.best() else {
+    let Some(status) = facts.discovery.best_status() else {
         checks.extend((is_installed || facts.agents.is_some()).then(|| agent_pods(facts)));
         checks.extend(brief_outages::check(facts));
         checks.extend(admission::checks(facts));
@@ -150,7 +150,7 @@ fn api_server(facts: &Facts) -> Check {
 
 /// Returns no check if the user has all permissions.
 fn user_permissions(facts: &Facts) -> Option<Check> {
-    let missing = &facts.discovery.missing_rights;
+    let missing = &facts.discovery.missing_permissions;
     (!missing.is_empty()).then(|| {
         let reason = format!(
             "your account is not allowed to: {}. {GRANT_HINT}",
@@ -216,7 +216,7 @@ fn aggregator_permissions(status: &v1::Status) -> Check {
         }
         Some(missing) => {
             let reason = format!("the aggregators are not allowed to: {}", missing.join("; "));
-            Check::broken(name, reason).next(APPLY)
+            Check::failed(name, reason).next(APPLY)
         }
     }
 }
@@ -264,13 +264,13 @@ fn agent_pods(facts: &Facts) -> Check {
             let mut reason = format!("{ready} of {wanted} pods are ready");
             let pods = facts.workloads.faulty_pods_of(AGENTS);
             let faulty = pods.filter_map(|pod| pod.node.as_ref());
-            let known = BTreeSet::from_iter(faulty.chain(facts.down_nodes()));
-            let (known, _) = with_causes(facts, known);
-            if !known.is_empty() {
-                reason = format!("{reason}; none runs on {}", name_list(&known));
+            let explained = BTreeSet::from_iter(faulty.chain(facts.down_nodes()));
+            let (explained, _) = with_causes(facts, explained);
+            if !explained.is_empty() {
+                reason = format!("{reason}; none runs on {}", name_list(&explained));
             }
-            if usize::try_from(wanted - ready).is_ok_and(|missing| missing > known.len()) {
-                reason = format!("{reason}. {OPEN_MESH}");
+            if usize::try_from(wanted - ready).is_ok_and(|missing| missing > explained.len()) {
+                reason = format!("{reason}. {MESH_PORTS_HINT}");
             }
             Check::warning(name, reason).next(inspect)
         }
@@ -287,26 +287,26 @@ fn agents(facts: &Facts, status: &v1::Status) -> Check {
     }
     let ready = facts.nodes.iter().flatten().filter(|node| node.ready);
     let ready = BTreeSet::from_iter(ready.map(|node| &node.uid));
-    let standings = facts.verdicts.iter().flat_map(|verdicts| &verdicts.nodes);
-    let cut_off = standings.filter(|node| is_cut_off(node) && ready.contains(&node.uid));
+    let watched = facts.verdicts.iter().flat_map(|verdicts| &verdicts.nodes);
+    let cut_off = watched.filter(|node| is_cut_off(node) && ready.contains(&node.uid));
     let mut names = Vec::from_iter(cut_off.map(|node| &node.name));
-    let silent = nodes.without_agent.saturating_add(as_u64(names.len()));
+    let without_agent = nodes.without_agent.saturating_add(as_u64(names.len()));
     names.extend(&nodes.without_agent_names);
-    if silent == 0 {
+    if without_agent == 0 {
         let exempt = match nodes.agentless {
             0 => String::new(),
-            some => format!("; {} excluded from running one", count(some, "node")),
+            excluded => format!("; {} excluded from running one", count(excluded, "node")),
         };
         return Check::ok(name, format!("every Ready node has an agent{exempt}"));
     }
     let (names, are_all_explained) = with_causes(facts, names);
     let mut reason = format!(
         "{} Ready without a responding agent: {}. The node lifecycle controller monitors them",
-        count(silent, "node"),
+        count(without_agent, "node"),
         name_list(&names)
     );
     if !are_all_explained {
-        reason = format!("{reason}. {OPEN_MESH}");
+        reason = format!("{reason}. {MESH_PORTS_HINT}");
     }
     Check::warning(name, reason).next(format!(
         "kubectl -n {} get pods -l app.kubernetes.io/component=agent -o wide | grep -v 1/1",
@@ -340,18 +340,18 @@ fn same_nodes(facts: &Facts, status: &v1::Status) -> Check {
     let config = format!("kubectl -n {namespace} get configmap swimlet -o yaml   # cluster-id");
     if let (Some(nodes), Some(verdicts)) = (&facts.nodes, &facts.verdicts) {
         let uids: BTreeSet<&str> = nodes.iter().map(|node| node.uid.as_str()).collect();
-        let standings = &verdicts.nodes;
-        let known = standings
+        let watched = &verdicts.nodes;
+        let matching = watched
             .iter()
             .filter(|node| uids.contains(node.uid.as_str()))
             .count();
-        if !standings.is_empty() && !uids.is_empty() && known == 0 {
+        if !watched.is_empty() && !uids.is_empty() && matching == 0 {
             let reason = format!(
                 "none of the {} that the aggregators watch matches a Node UID in this cluster; \
                  they are connected to another cluster",
-                count(as_u64(standings.len()), "Node")
+                count(as_u64(watched.len()), "Node")
             );
-            return Check::broken(name, reason).next(format!(
+            return Check::failed(name, reason).next(format!(
                 "kubectl -n {namespace} get deployment swimlet-aggregator -o yaml   # SWIMLET_KUBECONFIG"
             ));
         }
@@ -359,7 +359,7 @@ fn same_nodes(facts: &Facts, status: &v1::Status) -> Check {
     if facts
         .verdicts
         .as_ref()
-        .is_some_and(|it| it.nodes.is_empty())
+        .is_some_and(|verdicts| verdicts.nodes.is_empty())
         && status.mesh.without_node.is_empty()
     {
         return Check::unknown(name, "the aggregators watch no Node");
@@ -374,9 +374,9 @@ fn same_nodes(facts: &Facts, status: &v1::Status) -> Check {
          certificate for this cluster",
         name_list(without_node)
     );
-    let all: u32 = status.mesh.agents.values().sum();
-    if status.nodes.seen_of == 0 && all > 0 {
-        Check::broken(name, reason).next(config)
+    let agents: u32 = status.mesh.agents.values().sum();
+    if status.nodes.seen_of == 0 && agents > 0 {
+        Check::failed(name, reason).next(config)
     } else {
         Check::warning(name, reason)
             .next("systemctl restart kubelet   # on the affected machine, to register it again")
@@ -388,29 +388,30 @@ fn certificates(facts: &Facts) -> Check {
     let aggregators = facts.discovery.aggregators.iter();
     let responses =
         aggregators.filter_map(|aggregator| Some((&aggregator.pod, aggregator.status.as_ref()?)));
-    let first = responses.min_by_key(|(_, status)| status.certificate_expires);
-    let Some((pod, status)) = first.filter(|(_, status)| status.certificate_expires > 0) else {
+    let first_to_expire = responses.min_by_key(|(_, status)| status.certificate_expires);
+    let Some((pod, status)) = first_to_expire.filter(|(_, status)| status.certificate_expires > 0)
+    else {
         return Check::unknown(name, "no aggregator reports its certificate expiry");
     };
     let expires = i64::try_from(status.certificate_expires).unwrap_or(i64::MAX);
-    let left = expires.saturating_sub(facts.now.as_second());
+    let remaining_s = expires.saturating_sub(facts.now.as_second());
     let inspect = format!(
         "kubectl -n {} logs {pod} | grep -i certificate   # find out why renewal fails",
         facts.namespace
     );
-    if left <= 0 {
+    if remaining_s <= 0 {
         let reason = format!("the certificate of aggregator {} has expired", status.name);
-        return Check::broken(name, reason).next(inspect);
+        return Check::failed(name, reason).next(inspect);
     }
     let rotation = status.ca_rotation.as_ref();
     let rotation = rotation.map(|stage| format!("; CA rotation in progress: {stage}"));
     let text = format!(
         "the first aggregator certificate expires in {} ({}){}",
-        age(left.unsigned_abs() * 1_000),
+        age(remaining_s.unsigned_abs() * 1_000),
         status.name,
         rotation.unwrap_or_default()
     );
-    if left < CERTIFICATE_MIN_S && status.certificate_lifetime_s > CERTIFICATE_SHORT_S {
+    if remaining_s < CERTIFICATE_MIN_S && status.certificate_lifetime_s > CERTIFICATE_SHORT_S {
         Check::warning(name, text).next(inspect)
     } else {
         Check::ok(name, text)

@@ -8,7 +8,7 @@ use swimlet_api::v1::connections::{Cleaner, Connections};
 use crate::aggregators::Discovery;
 use crate::cluster::Cluster;
 use crate::doctor::pod_fault::{PodFault, node_of};
-use crate::pages;
+use crate::pagination;
 
 /// How long a new pod may wait for its certificate: the kubelet mounts the CA within two minutes,
 /// and the cleaner then retries.
@@ -46,13 +46,13 @@ impl Cleaners {
             format!("/api/v1/namespaces/{}/pods", cluster.namespace),
         );
         let add = |pod| pods.extend(describe(pod, cluster.now()));
-        let listed = pages::each(cluster, &path, None, add).await;
+        let listed = pagination::for_each(cluster, &path, None, add).await;
         if let Err(fault) = listed {
             return Some(Err(format!("cannot list the cleaners' pods: {fault}")));
         }
         let view = discovery.query_best::<Connections>(cluster, "connections");
-        Some(view.await.map(|it| Self {
-            connected: it.cleaners,
+        Some(view.await.map(|connections| Self {
+            connected: connections.cleaners,
             pods,
         }))
     }

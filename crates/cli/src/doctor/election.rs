@@ -1,4 +1,4 @@
-//! Why no aggregator leads, and the cure for the errors that have a known one.
+//! Why no aggregator leads, and the fix for the errors that have a known one.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ pub(super) const DENIED: &str = "is forbidden: User";
 
 /// Returns the aggregators' distinct errors; none while one of them leads.
 pub(super) async fn errors(cluster: &Cluster, discovery: &Discovery) -> BTreeSet<String> {
-    if discovery.best().is_some_and(|status| status.leads) {
+    if discovery.best_status().is_some_and(|status| status.leads) {
         return BTreeSet::new();
     }
     let elections = discovery.query_all::<Election>(cluster, "election").await;
@@ -29,8 +29,8 @@ pub(super) async fn errors(cluster: &Cluster, discovery: &Discovery) -> BTreeSet
     errors.chain(refusals.map(str::to_owned)).collect()
 }
 
-/// Returns the step that cures `error`, if it is known. `apply` applies the manifests again.
-pub(super) fn cure(error: &str, namespace: &str, apply: &str) -> Option<String> {
+/// Returns the step that fixes `error`, if it is known. `apply` reapplies the manifests.
+pub(super) fn fix_for(error: &str, namespace: &str, apply: &str) -> Option<String> {
     if error.contains(UNAUTHORIZED) {
         Some(renew_tokens(namespace))
     } else if error.contains("webhook") || error.contains("AdmissionPolicy") {

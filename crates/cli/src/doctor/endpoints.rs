@@ -13,7 +13,7 @@ pub(super) async fn gather(
     cluster: &Cluster,
     discovery: &Discovery,
 ) -> Option<Result<Endpoints, String>> {
-    if discovery.best()?.settings["mark-endpoints"]["value"] != "true" {
+    if discovery.best_status()?.settings["mark-endpoints"]["value"] != "true" {
         return None;
     }
     Some(discovery.query_best(cluster, "endpoints").await)

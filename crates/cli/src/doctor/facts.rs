@@ -14,21 +14,21 @@ use swimlet_cluster::objects::node_facts::DRAIN_CONDITIONS;
 use swimlet_cluster::{Fault, Hold, readable_time};
 use tokio::time::sleep;
 
-use super::super::aggregators::Discovery;
-use super::super::cluster::{Cluster, LEASE_RECHECK_DELAY};
-use super::super::mark_pods;
 use super::accounts::Accounts;
 use super::admission::Admission;
 use super::brief_outages::BriefOutages;
 use super::cleaners::Cleaners;
-use super::fencing::{FencingFacts, is_fencers};
+use super::fencing::{FencingFacts, is_taint_of_fencer};
 use super::node_leases::{FieldManager, LeaseFacts, written_by_kubelet};
 use super::rollouts::{self, BlockedRollout};
 use super::workloads::{Workloads, last_seen};
+use crate::aggregators::Discovery;
+use crate::cluster::{Cluster, LEASE_RECHECK_DELAY};
 use crate::down::Down;
+use crate::mark_pods;
 use crate::objects::ZONE_LABEL;
 use crate::overload::Overload;
-use crate::pages;
+use crate::pagination;
 use swimlet_api::v1;
 
 /// The maximum number of Warning Events shown when no aggregator responds.
@@ -148,8 +148,8 @@ impl Facts {
         let renewed = first.zip(later).map(|(first, later)| first != later);
         let is_forbidden = |fault: &Fault| matches!(fault, Fault::Forbidden { .. });
         if nodes.as_ref().is_err_and(is_forbidden) || agents.as_ref().is_err_and(is_forbidden) {
-            let missing = cluster.missing(required_access(cluster)).await;
-            discovery.missing_rights.extend(missing);
+            let missing = cluster.missing_permissions(required_access(cluster)).await;
+            discovery.missing_permissions.extend(missing);
         }
         let pods_pending = pods_pending(cluster, verdicts.as_ref()).await;
         let rollouts = rollouts::blocked(cluster, not_ready(nodes.as_deref().ok())).await;
@@ -172,7 +172,7 @@ impl Facts {
             cleaners: Cleaners::gather(cluster, &discovery).await,
             endpoints: super::endpoints::gather(cluster, &discovery).await,
             leases: node_leases,
-            warnings: match discovery.best() {
+            warnings: match discovery.best_status() {
                 Some(_) => Vec::new(),
                 None => warnings(cluster).await,
             },
@@ -192,7 +192,7 @@ impl Facts {
             admission: admission.transpose(),
         };
         let down = facts.down_nodes().cloned().collect();
-        facts.discovery.blame_down_nodes(&down);
+        facts.discovery.attribute_errors_to_down_nodes(&down);
         facts
     }
 
@@ -209,7 +209,9 @@ impl Facts {
 
     /// Whether the aggregators count the node as down.
     pub(super) fn is_down(&self, node: &str) -> bool {
-        self.down.as_ref().is_some_and(|it| it.all.contains(node))
+        self.down
+            .as_ref()
+            .is_some_and(|down| down.all.contains(node))
     }
 }
 
@@ -240,7 +242,7 @@ async fn pods_pending(
     cluster: &Cluster,
     verdicts: Option<&v1::Verdicts>,
 ) -> Result<Vec<String>, Fault> {
-    match verdicts.and_then(|it| it.pods_pending.clone()) {
+    match verdicts.and_then(|verdicts| verdicts.pods_pending.clone()) {
         Some(nodes) => Ok(nodes),
         None => mark_pods::pending(cluster).await,
     }
@@ -273,7 +275,7 @@ fn required_access(cluster: &Cluster) -> Vec<Access> {
 pub(super) async fn nodes(cluster: &Cluster) -> Result<Vec<NodeFacts>, Fault> {
     let mut nodes = Vec::new();
     let add = |node: NodeObject| nodes.push(node.into());
-    pages::each(cluster, "/api/v1/nodes", None, add).await?;
+    pagination::for_each(cluster, "/api/v1/nodes", None, add).await?;
     Ok(nodes)
 }
 
@@ -358,7 +360,11 @@ struct Condition {
 
 impl From<NodeObject> for NodeFacts {
     fn from(mut node: NodeObject) -> Self {
-        let ready = node.status.conditions.iter().find(|c| c.kind == "Ready");
+        let ready = node
+            .status
+            .conditions
+            .iter()
+            .find(|condition| condition.kind == "Ready");
         let has_label = |(key, value): &(&str, &str)| {
             node.metadata
                 .labels
@@ -376,7 +382,7 @@ impl From<NodeObject> for NodeFacts {
             hold: Hold::among(&node.metadata.annotations),
             ready: ready.is_some_and(|ready| ready.status == "True"),
             unknown: ready.is_some_and(|ready| ready.status == "Unknown"),
-            fenced: node.spec.taints.iter().any(is_fencers),
+            fenced: node.spec.taints.iter().any(is_taint_of_fencer),
             heartbeat: ready.and_then(|ready| ready.last_heartbeat_time.as_ref().map(|at| at.0)),
             reported_at: written_by_kubelet(&node.metadata.managed_fields),
             zone: node.metadata.labels.remove(ZONE_LABEL).unwrap_or_default(),

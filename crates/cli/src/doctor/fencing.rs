@@ -49,7 +49,7 @@ impl FencingFacts {
 }
 
 /// Whether a taint is the fencer's, and not an operator's or another controller's.
-pub(super) fn is_fencers(taint: &Taint) -> bool {
+pub(super) fn is_taint_of_fencer(taint: &Taint) -> bool {
     is_fencer_taint(&taint.key, taint.value.as_deref(), &taint.effect)
 }
 
@@ -61,7 +61,7 @@ async fn pods(cluster: &Cluster) -> Listed<bool> {
     let is_ready = |pod: Pod| {
         let conditions = pod.status.and_then(|status| status.conditions);
         let mut conditions = conditions.into_iter().flatten();
-        conditions.any(|it| it.type_ == "Ready" && it.status == "True")
+        conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
     };
     let request = format!("list pods in namespace {}", cluster.namespace);
     let pods = cluster.call(pods.list(&selected)).await;

@@ -1,4 +1,4 @@
-//! Finds a Kueue that gives up on a node which has not been Ready for 30 s.
+//! Finds a Kueue that treats a node as failed once it has not been Ready for 30 s.
 //!
 //! Its topology-aware scheduling then moves the workload's place to another node, or evicts the
 //! workload. The timer exists from 0.12. It is on by default from 0.15.7 and 0.16.4, and off from
@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use crate::cluster::Cluster;
 use crate::objects::Metadata;
-use crate::pages;
+use crate::pagination;
 
 /// The minor versions of Kueue 0 that get a warning.
 const AFFECTED: Range<u32> = 12..19;
@@ -43,7 +43,7 @@ impl Kueue {
     }
 
     /// Names the controller and its version, if it may be affected. Batch pods come and go, so their
-    /// absence clears it only if some nodes have the delay.
+    /// absence suppresses the warning only if some nodes have the delay.
     pub(super) async fn affected(
         self,
         cluster: &Cluster,
@@ -56,7 +56,10 @@ impl Kueue {
         let mut version = None;
         let path = format!("/api/v1/namespaces/{namespace}/pods");
         let read = |pod: Pod| version = version_of(pod);
-        drop(pages::each(cluster, &path, Some(&format!("metadata.name={name}")), read).await);
+        drop(
+            pagination::for_each(cluster, &path, Some(&format!("metadata.name={name}")), read)
+                .await,
+        );
         match version {
             Some((0, minor)) if AFFECTED.contains(&minor) => {
                 Some(format!("{namespace}/{name} (0.{minor})"))

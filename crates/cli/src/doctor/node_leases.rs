@@ -1,4 +1,4 @@
-//! Reads the nodes' Leases, the controller managers' flags, and what kubeadm would make of both.
+//! Reads the nodes' Leases, the controller managers' flags, and the values that kubeadm would write.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use swimlet_cluster::{Fault, readable_time};
 use swimlet_verdict::constants::LEASE_DURATION_DEFAULT;
 
 use crate::cluster::Cluster;
-use crate::pages;
+use crate::pagination;
 
 const SYSTEM_NAMESPACE: &str = "kube-system";
 const GRACE_FLAG: &str = "node-monitor-grace-period";
@@ -106,7 +106,7 @@ impl LeaseFacts {
     }
 
     /// Whether the node's kubelet renews a Lease at the default rate. The duration alone does not
-    /// tell: a kubelet that has switched to slow Leases can leave its old Lease unchanged for hours.
+    /// show that: a kubelet that has switched to slow Leases can leave its old Lease unchanged for hours.
     pub(super) fn is_default(&self, node: &str) -> bool {
         self.by_node.get(node).is_some_and(|lease| {
             lease.duration <= LEASE_DURATION_DEFAULT
@@ -116,7 +116,7 @@ impl LeaseFacts {
 }
 
 impl NodeLease {
-    /// The time in which a kubelet renews twice.
+    /// The time for two renewals, plus a margin.
     pub(super) fn overdue_after(&self) -> Duration {
         self.duration / 2 + RENEWAL_MARGIN
     }
@@ -146,7 +146,7 @@ async fn leases(cluster: &Cluster) -> Result<BTreeMap<String, NodeLease>, Fault>
         };
         leases.insert(metadata.name, lease);
     };
-    pages::each(cluster, path, None, add).await?;
+    pagination::for_each(cluster, path, None, add).await?;
     Ok(leases)
 }
 

@@ -14,8 +14,8 @@ pub(super) async fn gather(cluster: &Cluster) -> Vec<String> {
         let mut conditions = webhook.match_conditions.iter().flatten();
         let account = format!("system:serviceaccount:{}:", cluster.namespace);
         conditions.any(|condition| {
-            let names = |name: &str| condition.expression.contains(name);
-            names(&account) || names("swimlet-aggregator")
+            let mentions = |name: &str| condition.expression.contains(name);
+            mentions(&account) || mentions("swimlet-aggregator")
         })
     };
     let mut all = webhooks::list(cluster).await.unwrap_or_default();

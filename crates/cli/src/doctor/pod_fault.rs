@@ -1,4 +1,4 @@
-//! Why a pod does not run, in the words of Kubernetes.
+//! Why a pod does not run, as Kubernetes reports it.
 
 use std::fmt;
 
@@ -33,11 +33,13 @@ impl PodFault {
     pub(crate) fn of(pod: &Pod) -> Option<Self> {
         let status = pod.status.as_ref()?;
         let mut conditions = status.conditions.iter().flatten();
-        if let Some(it) = conditions.find(|it| it.type_ == "PodScheduled" && it.status == "False") {
+        if let Some(condition) = conditions
+            .find(|condition| condition.type_ == "PodScheduled" && condition.status == "False")
+        {
             return Some(Self {
                 stage: Stage::Unschedulable,
-                reason: it.reason.clone()?,
-                message: it.message.clone().unwrap_or_default(),
+                reason: condition.reason.clone()?,
+                message: condition.message.clone().unwrap_or_default(),
             });
         }
         let containers = [&status.init_container_statuses, &status.container_statuses];
@@ -51,7 +53,10 @@ impl PodFault {
         let state = container.state.as_ref()?;
         let Some(waiting) = &state.waiting else {
             // A container that crashes is in this state until the kubelet backs off.
-            let exit = state.terminated.as_ref().filter(|it| it.exit_code != 0)?;
+            let exit = state
+                .terminated
+                .as_ref()
+                .filter(|exit| exit.exit_code != 0)?;
             return Some(Self {
                 stage: Stage::Failing,
                 reason: "Terminated".to_owned(),

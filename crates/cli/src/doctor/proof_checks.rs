@@ -20,7 +20,8 @@ pub(super) async fn gather(
     discovery: &Discovery,
     verdicts: Option<&v1::Verdicts>,
 ) -> Vec<v1::NodeReport> {
-    let Some(verdicts) = verdicts.filter(|_| discovery.best().is_some_and(some_lack_proof)) else {
+    let Some(verdicts) = verdicts.filter(|_| discovery.best_status().is_some_and(some_lack_proof))
+    else {
         return Vec::new();
     };
     let reports = candidates(&verdicts.nodes).map(async |node| {
@@ -55,7 +56,7 @@ fn has_marking_verdict(node: &v1::Standing) -> bool {
     verdicts.any(|verdict| verdict.as_str() == node.verdict)
 }
 
-/// Whether the node or its agent has failed, which no Lease setting would cure.
+/// Whether the node or its agent has failed, which no Lease setting would fix.
 pub(super) fn has_failed(node: &v1::Standing) -> bool {
     let verdicts = [Verdict::Withheld, Verdict::Left, Verdict::AgentMissing];
     node.suspected
@@ -67,12 +68,12 @@ pub(super) fn has_failed(node: &v1::Standing) -> bool {
 /// Describes the most basic check that fails on the node.
 pub(super) fn failing_check(report: &v1::NodeReport) -> Option<String> {
     // The last self-check of an agent that is gone is out of date.
-    if let Some(found) = report
+    if let Some(checks) = report
         .found
         .as_ref()
-        .filter(|found| found.agent != "answers")
+        .filter(|checks| checks.agent != "answers")
     {
-        let port = &found.port;
+        let port = &checks.port;
         return Some(format!("the agent does not answer (kubelet port: {port})"));
     }
     let self_check = report.own_word.clone().unwrap_or_default();
@@ -90,10 +91,13 @@ pub(super) fn failing_check(report: &v1::NodeReport) -> Option<String> {
 }
 
 /// Returns the unmarked nodes whose latest heartbeat request could not be made.
-pub(super) fn failed_requests<'a>(facts: &'a Facts, all: &v1::HeartbeatRequests) -> Vec<&'a str> {
+pub(super) fn failed_requests<'a>(
+    facts: &'a Facts,
+    requests: &v1::HeartbeatRequests,
+) -> Vec<&'a str> {
     let is_current_failure = |request: &v1::HeartbeatRequest| {
         let is_recent = request.asked_ms_ago <= Some(FAILURE_REPORTED_FOR_MS);
-        request.state == "failed" && (is_recent || all.failing)
+        request.state == "failed" && (is_recent || requests.failing)
     };
     let nodes = facts.verdicts.iter().flat_map(|verdicts| &verdicts.nodes);
     nodes

@@ -10,7 +10,7 @@ use kube::ResourceExt;
 use swimlet_cluster::Fault;
 
 use crate::cluster::Cluster;
-use crate::pages;
+use crate::pagination;
 
 /// A rollout whose whole `maxUnavailable` is taken by nodes that are not Ready.
 #[derive(Debug)]
@@ -34,14 +34,14 @@ pub(super) async fn blocked(
     let (namespace, mut sets, mut pods) = (&cluster.namespace, Vec::new(), Vec::new());
     if !down.is_empty() {
         let path = format!("/apis/apps/v1/namespaces/{namespace}/daemonsets");
-        pages::each(cluster, &path, None, |set: DaemonSet| sets.push(set)).await?;
+        pagination::for_each(cluster, &path, None, |set: DaemonSet| sets.push(set)).await?;
         sets.retain(|set| set.name_any().starts_with("swimlet-") && outdated(set) > Some(0));
     }
     if !sets.is_empty() {
         let is_down = |pod: &Pod| node_of(pod).is_some_and(|node| down.contains(node));
         let add = |pod| pods.extend(Some(pod).filter(is_down));
         let path = format!("/api/v1/namespaces/{namespace}/pods");
-        pages::each(cluster, &path, None, add).await?;
+        pagination::for_each(cluster, &path, None, add).await?;
     }
     let blocked = sets.iter().filter_map(|set| BlockedRollout::of(set, &pods));
     Ok(blocked.collect())
@@ -53,7 +53,7 @@ impl BlockedRollout {
         let daemon_set = set.name_any();
         let is_own = |pod: &&Pod| {
             let mut owners = pod.owner_references().iter();
-            owners.any(|it| it.name == daemon_set)
+            owners.any(|owner| owner.name == daemon_set)
         };
         // The controller deletes an unavailable old pod at once, and it then stays Terminating.
         let is_old_by_node: BTreeMap<_, _> = stranded
@@ -88,7 +88,7 @@ fn outdated(set: &DaemonSet) -> Option<usize> {
 /// Returns the setting and the number of pods that it means, or `None` if it does not pace the rollout.
 fn max_unavailable(set: &DaemonSet) -> Option<(String, usize)> {
     let strategy = set.spec.as_ref()?.update_strategy.as_ref();
-    let strategy = strategy.filter(|it| it.type_.as_deref() != Some("OnDelete"))?;
+    let strategy = strategy.filter(|strategy| strategy.type_.as_deref() != Some("OnDelete"))?;
     let (text, pods) = match strategy.rolling_update.as_ref()?.max_unavailable.as_ref()? {
         IntOrString::Int(pods) => (pods.to_string(), usize::try_from(*pods).ok()?),
         IntOrString::String(text) => {

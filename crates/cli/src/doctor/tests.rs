@@ -138,16 +138,21 @@ fn findings(change: impl FnOnce(&mut Facts)) -> Vec<(&'static str, Health, Strin
         let needs_namespace = next.starts_with("swimlet ") || next.contains(" -n ");
         assert_eq!(next.contains(" -n elsewhere"), needs_namespace, "{next}");
     }
-    let not_fine = checks
+    let not_ok = checks
         .into_iter()
         .filter(|check| check.health != Health::Ok);
-    not_fine
+    not_ok
         .map(|check| (check.name, check.health, check.reason))
         .collect()
 }
 
 /// Asserts that `name` is the only check that does not pass, and that its reason contains `words`.
-fn finds(name: &str, health: Health, words: &[&str], change: impl FnOnce(&mut Facts)) {
+fn assert_only_finding(
+    name: &str,
+    health: Health,
+    words: &[&str],
+    change: impl FnOnce(&mut Facts),
+) {
     let found = findings(change);
     let [(found_name, found_health, reason)] = found.as_slice() else {
         panic!("{name} alone was expected: {found:#?}");
@@ -169,7 +174,7 @@ fn a_healthy_cluster_has_no_finding() {
 
 #[test]
 fn pending_pods_are_found() {
-    finds(
+    assert_only_finding(
         "pods",
         Health::Warning,
         &["pods pending", "node-2"],
@@ -177,7 +182,7 @@ fn pending_pods_are_found() {
             facts.pods_pending = Some(Ok(vec!["node-2".to_owned()]));
         },
     );
-    finds("pods", Health::Unknown, &["forbidden"], |facts| {
+    assert_only_finding("pods", Health::Unknown, &["forbidden"], |facts| {
         let message = "cannot list pods".to_owned();
         facts.pods_pending = Some(Err(swimlet_cluster::Fault::Forbidden { message }));
     });
@@ -185,7 +190,7 @@ fn pending_pods_are_found() {
 
 #[test]
 fn unresponsive_missing_or_single_zone_aggregators_are_reported() {
-    finds(
+    assert_only_finding(
         "aggregators",
         Health::Warning,
         &["2 of 3", "took too long"],
@@ -194,10 +199,10 @@ fn unresponsive_missing_or_single_zone_aggregators_are_reported() {
             facts.discovery.aggregators[2].error = Some("took too long".to_owned());
         },
     );
-    finds("aggregators", Health::Warning, &["2 of 3"], |facts| {
+    assert_only_finding("aggregators", Health::Warning, &["2 of 3"], |facts| {
         facts.discovery.aggregators.pop();
     });
-    finds("aggregators", Health::Warning, &["1 zone"], |facts| {
+    assert_only_finding("aggregators", Health::Warning, &["1 zone"], |facts| {
         for (index, pod) in facts.discovery.aggregators.iter_mut().enumerate() {
             pod.node = format!("node-{}", 3 * (index % 2 + 1));
         }
@@ -229,7 +234,7 @@ fn the_lease_pods_and_events_are_reported_when_no_aggregator_responds() {
 }
 
 #[tokio::test]
-async fn without_a_query_the_leader_is_judged_by_its_lease() {
+async fn without_a_query_the_leader_check_uses_the_lease() {
     for (is_lease_unknown, renewed, expected) in [
         (true, None, Health::Unknown),
         (false, None, Health::Unknown),
@@ -243,7 +248,13 @@ async fn without_a_query_the_leader_is_judged_by_its_lease() {
         facts.discovery.is_lease_unknown = is_lease_unknown;
         facts.renewed = renewed;
         let checks = checks::all(&facts);
-        let health = |name| checks.iter().find(|it| it.name == name).unwrap().health;
+        let health = |name| {
+            checks
+                .iter()
+                .find(|check| check.name == name)
+                .unwrap()
+                .health
+        };
         assert_eq!(health("aggregators"), Health::Unknown);
         assert_eq!(health("leader"), expected, "{renewed:?}");
     }
@@ -251,10 +262,10 @@ async fn without_a_query_the_leader_is_judged_by_its_lease() {
 
 #[test]
 fn an_unrenewed_lease_or_two_leaders_are_reported() {
-    finds("leader", Health::Warning, &["was not renewed"], |facts| {
+    assert_only_finding("leader", Health::Warning, &["was not renewed"], |facts| {
         facts.renewed = Some(false);
     });
-    finds("leader", Health::Warning, &["node-1 and node-2"], |facts| {
+    assert_only_finding("leader", Health::Warning, &["node-1 and node-2"], |facts| {
         status(facts, 1).leads = true;
     });
 }
@@ -277,7 +288,7 @@ fn without_a_leader_the_regime_says_what_detects_failures() {
 
 #[test]
 fn clock_skew_is_reported() {
-    finds(
+    assert_only_finding(
         "clocks",
         Health::Warning,
         &["node-4 by 3 h ahead"],
@@ -286,7 +297,7 @@ fn clock_skew_is_reported() {
             nodes[3].heartbeat = Some(now() + SignedDuration::from_hours(3));
         },
     );
-    finds(
+    assert_only_finding(
         "clocks",
         Health::Warning,
         &["node-2 by 2 h behind"],
@@ -300,7 +311,7 @@ fn clock_skew_is_reported() {
             nodes[4].heartbeat = None;
         },
     );
-    finds(
+    assert_only_finding(
         "clocks",
         Health::Warning,
         &["this machine", "2 h behind"],
@@ -312,18 +323,18 @@ fn clock_skew_is_reported() {
 
 #[test]
 fn each_missing_permission_is_named() {
-    finds("RBAC", Health::Failed, &["patch nodes/status"], |facts| {
+    assert_only_finding("RBAC", Health::Failed, &["patch nodes/status"], |facts| {
         status(facts, 0).edge.missing_rights = Some(vec!["patch nodes/status".to_owned()]);
     });
     let rights = ["get pods/proxy", "create serviceaccounts/token"];
-    finds("your rights", Health::Unknown, &rights, |facts| {
-        facts.discovery.missing_rights = rights.map(str::to_owned).to_vec();
+    assert_only_finding("your rights", Health::Unknown, &rights, |facts| {
+        facts.discovery.missing_permissions = rights.map(str::to_owned).to_vec();
     });
 }
 
 #[test]
 fn mismatches_between_the_mesh_and_the_nodes_are_reported() {
-    finds(
+    assert_only_finding(
         "same nodes",
         Health::Failed,
         &["another cluster"],
@@ -333,10 +344,10 @@ fn mismatches_between_the_mesh_and_the_nodes_are_reported() {
             }
         },
     );
-    finds("same nodes", Health::Warning, &["ghost"], |facts| {
+    assert_only_finding("same nodes", Health::Warning, &["ghost"], |facts| {
         status(facts, 0).mesh.without_node = vec!["ghost".to_owned()];
     });
-    finds(
+    assert_only_finding(
         "agents",
         Health::Warning,
         &["node-5", "UDP 10270 and 10271"],
@@ -349,7 +360,7 @@ fn mismatches_between_the_mesh_and_the_nodes_are_reported() {
 
 #[test]
 fn expiring_certificates_unreached_ports_and_version_problems_are_reported() {
-    finds(
+    assert_only_finding(
         "API server",
         Health::Warning,
         &["older than 1.30"],
@@ -362,7 +373,7 @@ fn expiring_certificates_unreached_ports_and_version_problems_are_reported() {
     let oldest = |facts: &mut Facts| facts.server_version = "v1.30.3".to_owned();
     assert_eq!(findings(oldest), []);
     let expiry_in = |seconds: i64| u64::try_from(now().as_second() + seconds).unwrap();
-    finds(
+    assert_only_finding(
         "certificates",
         Health::Warning,
         &["2 h", "node-3"],
@@ -376,13 +387,13 @@ fn expiring_certificates_unreached_ports_and_version_problems_are_reported() {
         status(facts, 2).certificate_lifetime_s = 3_600;
     };
     assert_eq!(findings(short), []);
-    finds("certificates", Health::Failed, &["has expired"], |facts| {
+    assert_only_finding("certificates", Health::Failed, &["has expired"], |facts| {
         status(facts, 2).certificate_expires = expiry_in(-1);
     });
-    finds("kubelet ports", Health::Warning, &["2 of 6"], |facts| {
+    assert_only_finding("kubelet ports", Health::Warning, &["2 of 6"], |facts| {
         status(facts, 0).mesh.paths = 2;
     });
-    finds("versions", Health::Warning, &["0.0.9"], |facts| {
+    assert_only_finding("versions", Health::Warning, &["0.0.9"], |facts| {
         status(facts, 1).version = "0.0.9".to_owned();
     });
 }
@@ -412,7 +423,7 @@ fn dead_nodes_are_a_warning_that_does_not_delay_enforce_mode() {
 }
 
 #[test]
-fn a_node_that_is_down_and_not_marked_fails_the_writes_unless_that_is_intended() {
+fn an_unmarked_down_node_is_reported_unless_that_is_intended() {
     let down = ("nodes", Health::Warning, "1 node down: node-4".to_owned());
     let reason = "1 node down, but not marked: node-4".to_owned();
     let both = [down, ("writes", Health::Warning, reason)];
@@ -440,7 +451,10 @@ fn a_node_that_is_down_and_not_marked_fails_the_writes_unless_that_is_intended()
     }
     let unread = findings(|facts| facts.down = None);
     let unread = Vec::from_iter(unread.iter().map(|(name, health, _)| (*name, *health)));
-    assert_eq!(unread, ["nodes", "writes"].map(|it| (it, Health::Unknown)));
+    assert_eq!(
+        unread,
+        ["nodes", "writes"].map(|name| (name, Health::Unknown))
+    );
 }
 
 /// Covers a node that does not return from a cluster restart while heartbeat requests are off.
@@ -466,17 +480,17 @@ fn a_node_is_down_if_kubernetes_marked_it() {
 
 #[test]
 fn pauses_breakers_and_holds_without_expiry_are_reported() {
-    finds("writes", Health::Warning, &["Anna looks at it"], |facts| {
+    assert_only_finding("writes", Health::Warning, &["Anna looks at it"], |facts| {
         facts.discovery.lease.as_mut().unwrap().paused = Some("Anna looks at it".to_owned());
     });
-    finds("writes", Health::Warning, &["share"], |facts| {
+    assert_only_finding("writes", Health::Warning, &["share"], |facts| {
         status(facts, 0).brakes = vec!["share".to_owned()];
     });
     let held = |facts: &mut Facts, index: usize, text: &str| {
         facts.nodes.as_mut().unwrap()[index].hold = Hold::parse(text);
     };
     let later = now() + SignedDuration::from_hours(2);
-    finds(
+    assert_only_finding(
         "holds",
         Health::Warning,
         &["2 Nodes", "no expiry is set on: node-6"],
@@ -503,7 +517,7 @@ fn pauses_breakers_and_holds_without_expiry_are_reported() {
 
 #[test]
 fn an_old_api_server_is_a_warning() {
-    finds(
+    assert_only_finding(
         "API server",
         Health::Warning,
         &["older than 1.30"],
@@ -522,20 +536,28 @@ type Change = fn(&mut v1::Status);
 
 /// Each fault of heartbeat requests, a part of its message, and its severity with slow Leases.
 const REQUEST_FAULTS: [(Change, &str, Health); 5] = [
-    (|it| requests(it).enabled = false, "off, so", Health::Failed),
-    (|it| requests(it).failing = true, "failed", Health::Failed),
     (
-        |it| requests(it).unsupported = 2,
+        |status| requests(status).enabled = false,
+        "off, so",
+        Health::Failed,
+    ),
+    (
+        |status| requests(status).failing = true,
+        "failed",
+        Health::Failed,
+    ),
+    (
+        |status| requests(status).unsupported = 2,
         "2 nodes with a kubelet before 1.34",
         Health::Warning,
     ),
     (
-        |it| requests(it).no_pod = 1,
+        |status| requests(status).no_pod = 1,
         "6 of 7 nodes",
         Health::Warning,
     ),
     (
-        |it| requests(it).unanswered = 2,
+        |status| requests(status).unanswered = 2,
         "did not answer",
         Health::Warning,
     ),
@@ -554,14 +576,14 @@ fn check_in(name: &str, (lease, grace): (u64, u64), change: Change) -> Check {
 fn broken_heartbeat_requests_are_reported_and_no_data_does_not_pass() {
     let name = "heartbeat requests";
     for (change, words, _) in REQUEST_FAULTS {
-        finds(name, Health::Warning, &[words], |facts| {
+        assert_only_finding(name, Health::Warning, &[words], |facts| {
             change(status(facts, 0))
         });
     }
-    finds(name, Health::Unknown, &["no node has an agent"], |facts| {
+    assert_only_finding(name, Health::Unknown, &["no node has an agent"], |facts| {
         requests(status(facts, 0)).askable = 0;
     });
-    finds(name, Health::Unknown, &["does not report"], |facts| {
+    assert_only_finding(name, Health::Unknown, &["does not report"], |facts| {
         status(facts, 0).heartbeat_requests = None;
     });
 }
@@ -578,9 +600,9 @@ fn the_longer_detection_time_is_stated_only_where_a_kubelet_cannot_be_asked() {
 #[test]
 fn fewer_leases_are_advised_only_if_every_kubelet_can_be_asked() {
     let unready: [Change; 3] = [
-        |it| it.mode = "observe".to_owned(),
-        |it| it.heartbeat_requests = None,
-        |it| requests(it).askable = 0,
+        |status| status.mode = "observe".to_owned(),
+        |status| status.heartbeat_requests = None,
+        |status| requests(status).askable = 0,
     ];
     for (regime, step) in [
         ((40, 50), "grace-period=3m"),
@@ -627,7 +649,7 @@ fn old_kubelets_may_turn_leases_off_if_their_nodes_can_be_asked() {
 fn slow_leases_without_working_requests_get_rollback_advice() {
     let check = |change| check_in("heartbeat requests", (200, 180), change);
     assert_eq!(check(|_| ()).health, Health::Ok);
-    let observes: Change = |it| it.mode = "observe".to_owned();
+    let observes: Change = |status| status.mode = "observe".to_owned();
     let observes = (observes, "observe", Health::Failed);
     for (change, words, health) in REQUEST_FAULTS.into_iter().chain([observes]) {
         let found = check(change);
@@ -640,10 +662,10 @@ fn slow_leases_without_working_requests_get_rollback_advice() {
 
 #[test]
 fn a_cluster_that_only_policies_enforce_counts_as_enforced() {
-    let by_policy: Change = |it| {
-        it.mode = "observe".to_owned();
-        it.nodes.by_verdict = [("Alive".to_owned(), 6)].into();
-        it.policies = vec![v1::Policy {
+    let by_policy: Change = |status| {
+        status.mode = "observe".to_owned();
+        status.nodes.by_verdict = [("Alive".to_owned(), 6)].into();
+        status.policies = vec![v1::Policy {
             mode: "enforce".to_owned(),
             nodes: 6,
             ..v1::Policy::default()
@@ -653,7 +675,7 @@ fn a_cluster_that_only_policies_enforce_counts_as_enforced() {
     assert_eq!(check("heartbeat requests").health, Health::Ok);
     assert!(check("regime").next.unwrap().contains("86400"));
     assert!(check("mode").reason.starts_with("enforce by policy"));
-    finds(
+    assert_only_finding(
         "heartbeat requests",
         Health::Warning,
         &["off, so"],
@@ -666,12 +688,12 @@ fn a_cluster_that_only_policies_enforce_counts_as_enforced() {
 
 #[test]
 fn the_overall_health_is_that_of_the_worst_check() {
-    let fine = Check::ok("a", "");
-    let odd = Check::warning("b", "");
-    let broken = Check::broken("c", "");
-    assert_eq!(worst(std::slice::from_ref(&fine)), Health::Ok);
-    assert_eq!(worst(&[fine, odd.clone()]), Health::Warning);
-    assert_eq!(worst(&[broken, odd]), Health::Failed);
+    let ok = Check::ok("a", "");
+    let warning = Check::warning("b", "");
+    let failed = Check::failed("c", "");
+    assert_eq!(worst(std::slice::from_ref(&ok)), Health::Ok);
+    assert_eq!(worst(&[ok, warning.clone()]), Health::Warning);
+    assert_eq!(worst(&[failed, warning]), Health::Failed);
     assert_eq!(worst(&[]), Health::Unknown);
 }
 

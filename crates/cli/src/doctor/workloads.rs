@@ -2,7 +2,7 @@
 //! that have a CPU limit.
 //!
 //! An Event outlives its cause by up to an hour, so a workload's status decides whether a rejection
-//! still holds.
+//! still applies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use kube::{Api, ResourceExt};
 use crate::cluster::Cluster;
 use crate::doctor::cpu_limit::CpuLimit;
 use crate::doctor::pod_fault::{PodFault, Stage, node_of};
-use crate::pages;
+use crate::pagination;
 
 pub(super) const AGGREGATORS: &str = "swimlet-aggregator";
 pub(super) const AGENTS: &str = "swimlet-agent";
@@ -71,11 +71,11 @@ impl Workloads {
             has_aggregators |= deployment.name_any() == AGGREGATORS;
             rejections.extend(of_deployment(deployment));
         };
-        let listed = pages::each(cluster, &path("deployments"), None, add).await;
+        let listed = pagination::for_each(cluster, &path("deployments"), None, add).await;
 
         let mut sets = Vec::new();
         let add = |set: DaemonSet| sets.push(set);
-        drop(pages::each(cluster, &path("daemonsets"), None, add).await);
+        drop(pagination::for_each(cluster, &path("daemonsets"), None, add).await);
         let rolling_out = rolling_out(&deployments, &sets);
         for set in sets.into_iter().filter(lacks_pods) {
             rejections.extend(of_daemon_set(cluster, set).await);
@@ -94,7 +94,7 @@ impl Workloads {
         let pods = format!("/api/v1/namespaces/{}/pods", cluster.namespace);
         let not_ended = "status.phase!=Failed,status.phase!=Succeeded";
         drop(
-            pages::each(cluster, &pods, Some(not_ended), |pod| {
+            pagination::for_each(cluster, &pods, Some(not_ended), |pod| {
                 workloads.add_pod(&pod)
             })
             .await,
@@ -181,12 +181,12 @@ fn lacks_pods(set: &DaemonSet) -> bool {
     status.is_some_and(|status| status.current_number_scheduled < status.desired_number_scheduled)
 }
 
-/// A DaemonSet has it only in Events.
+/// A DaemonSet has the controller's message only in Events.
 async fn of_daemon_set(cluster: &Cluster, set: DaemonSet) -> Option<Rejection> {
     let path = format!("/api/v1/namespaces/{}/events", cluster.namespace);
     let fields = format!("reason={FAILED_CREATE},involvedObject.uid={}", set.uid()?);
     let mut events = Vec::<Event>::new();
-    let listed = pages::each(cluster, &path, Some(&fields), |event| events.push(event));
+    let listed = pagination::for_each(cluster, &path, Some(&fields), |event| events.push(event));
     listed.await.ok()?;
     Some(Rejection {
         kind: "DaemonSet",

@@ -27,14 +27,18 @@ impl Plan {
     pub(super) async fn make(cluster: &Cluster, options: &Options) -> Result<Self> {
         let name = options.node.as_str();
         let namespace = &cluster.namespace;
-        let missing = cluster.missing(required_access(namespace)).await.join(", ");
+        let missing = cluster
+            .missing_permissions(required_access(namespace))
+            .await
+            .join(", ");
         ensure!(
             missing.is_empty(),
             "the drill needs permission to {missing}"
         );
 
         let mut nodes = Vec::<Node>::new();
-        let listed = crate::pages::each(cluster, "/api/v1/nodes", None, |node| nodes.push(node));
+        let listed =
+            crate::pagination::for_each(cluster, "/api/v1/nodes", None, |node| nodes.push(node));
         listed.await.context("cannot list the Nodes")?;
         let find = |name: &str| nodes.iter().find(|node| node.metadata.name == name);
         let Some(node) = find(name) else {

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep_until};
 use super::timeline::{Stage, Timeline};
 use super::workload::{ATTEMPT_TIMEOUT, Workload, failure};
 use crate::cluster::{API_TIMEOUT, Cluster};
-use crate::pages::get;
+use crate::pagination::get;
 
 /// No multiple of the clients' log interval, so that some reads find a line that was just written.
 /// With [`ATTEMPT_TIMEOUT`], it bounds the reads in flight at 80.

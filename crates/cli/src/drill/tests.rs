@@ -56,7 +56,7 @@ const ENFORCED: Outage = Outage {
 };
 
 #[derive(Debug)]
-struct Drilled {
+struct DrillResult {
     ending: Ending,
     timeline: Vec<Entry>,
     text: String,
@@ -116,7 +116,7 @@ impl Outage {
         }
     }
 
-    async fn drill(self) -> Result<Drilled> {
+    async fn drill(self) -> Result<DrillResult> {
         let (start, (period, nth)) = (Instant::now(), self.hangs.clone());
         let now = move || start.elapsed().as_secs_f64() - CUT_AFTER_S;
         let cluster = server::cluster(move |request, _| self.respond(request.uri.path(), now()));
@@ -134,7 +134,7 @@ impl Outage {
         let ends = timeline.iter().map(|entry| entry.seconds.unwrap_or(NEVER));
         assert!(ends.is_sorted(), "{timeline:#?}");
         assert!(text.contains(&rows(&timeline).plain()), "{text}");
-        Ok(Drilled {
+        Ok(DrillResult {
             ending,
             timeline,
             text,
@@ -173,7 +173,7 @@ fn workload(cluster: &Cluster) -> Workload<'_> {
     Workload::new(cluster, ["target", "a", "b"].map(agent).into())
 }
 
-impl Drilled {
+impl DrillResult {
     #[track_caller]
     fn assert_times(&self, stage: Stage, expected: &[f64], tolerance: f64) {
         let entries = self.timeline.iter().filter(|entry| entry.stage == stage);
@@ -210,22 +210,22 @@ impl Drilled {
 #[tokio::test(start_paused = true)]
 async fn every_stage_is_timed_even_if_a_third_of_the_api_requests_hang() {
     for (hangs, tolerance) in [(0.0..0.0, 0.35), (0.0..NEVER, 0.9)] {
-        let drilled = Outage {
+        let outcome = Outage {
             hangs: (hangs, 3),
             ..ENFORCED
         }
         .drill()
         .await
         .unwrap();
-        assert_eq!(drilled.ending, Ending::Complete);
-        drilled.assert_times(LastAnswer, &[0.0], 0.0);
-        drilled.assert_times(WouldMark, &[], 0.0);
-        drilled.assert_times(NodeMark, &[5.0], tolerance);
-        drilled.assert_times(PodMark, &[5.6], tolerance);
-        drilled.assert_times(Endpoint, &[6.2], tolerance);
-        drilled.assert_times(NewRequests, &[6.8, 7.4], 0.15);
-        drilled.assert_times(OpenConnection, &[8.0, 8.0], 0.15);
-        assert_eq!(drilled.slow(true), []);
+        assert_eq!(outcome.ending, Ending::Complete);
+        outcome.assert_times(LastAnswer, &[0.0], 0.0);
+        outcome.assert_times(WouldMark, &[], 0.0);
+        outcome.assert_times(NodeMark, &[5.0], tolerance);
+        outcome.assert_times(PodMark, &[5.6], tolerance);
+        outcome.assert_times(Endpoint, &[6.2], tolerance);
+        outcome.assert_times(NewRequests, &[6.8, 7.4], 0.15);
+        outcome.assert_times(OpenConnection, &[8.0, 8.0], 0.15);
+        assert_eq!(outcome.slow(true), []);
     }
 }
 
@@ -254,7 +254,7 @@ async fn the_timeline_is_in_order_of_time() {
 
 #[tokio::test(start_paused = true)]
 async fn marks_during_an_api_outage_get_a_range_and_blame_no_detection() {
-    let drilled = Outage {
+    let outcome = Outage {
         hangs: (0.0..16.0, 1),
         ..ENFORCED
     }
@@ -262,12 +262,12 @@ async fn marks_during_an_api_outage_get_a_range_and_blame_no_detection() {
     .await
     .unwrap();
     assert!(
-        drilled.text.contains(" 0 to 16 s  its pod is NotReady"),
+        outcome.text.contains(" 0 to 16 s  its pod is NotReady"),
         "{}",
-        drilled.text
+        outcome.text
     );
-    drilled.assert_times(NewRequests, &[6.8, 7.4], 0.15);
-    assert_eq!(drilled.slow(true), [Endpoint]);
+    outcome.assert_times(NewRequests, &[6.8, 7.4], 0.15);
+    assert_eq!(outcome.slow(true), [Endpoint]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -285,18 +285,18 @@ async fn observe_mode_shows_kubernetes_beside_what_swimlet_would_have_done() {
         [NodeMark, OpenConnection]
     );
     outage.would_mark = 5.0;
-    let drilled = outage.drill().await.unwrap();
-    assert_eq!(drilled.ending, Ending::Complete);
-    drilled.assert_times(WouldMark, &[5.0], 0.35);
-    drilled.assert_times(NodeMark, &[50.0], 0.35);
+    let outcome = outage.drill().await.unwrap();
+    assert_eq!(outcome.ending, Ending::Complete);
+    outcome.assert_times(WouldMark, &[5.0], 0.35);
+    outcome.assert_times(NodeMark, &[50.0], 0.35);
     assert!(
-        drilled
+        outcome
             .text
             .contains("over 70 s  a: the open connection still hangs"),
         "{}",
-        drilled.text
+        outcome.text
     );
-    assert_eq!(drilled.slow(false), [PodMark, OpenConnection]);
+    assert_eq!(outcome.slow(false), [PodMark, OpenConnection]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -305,9 +305,9 @@ async fn only_the_stage_that_took_the_time_is_named() {
         requests: [6.8, 41.0],
         ..ENFORCED
     };
-    let drilled = late.clone().drill().await.unwrap();
+    let outcome = late.clone().drill().await.unwrap();
     for is_control_plane in [false, true] {
-        let slow = json!(causes::of(&drilled.timeline, is_control_plane));
+        let slow = json!(causes::of(&outcome.timeline, is_control_plane));
         assert_eq!(
             slow.to_string().contains("Shorten its pings"),
             is_control_plane
@@ -352,7 +352,7 @@ async fn only_the_stage_that_took_the_time_is_named() {
 
 #[tokio::test(start_paused = true)]
 async fn a_brief_silence_before_the_cut_does_not_start_the_clock() {
-    let drilled = Outage {
+    let outcome = Outage {
         silences: [0.0..NEVER, -15.0..-11.0],
         ..ENFORCED
     }
@@ -360,11 +360,11 @@ async fn a_brief_silence_before_the_cut_does_not_start_the_clock() {
     .await
     .unwrap();
     assert!(
-        drilled.text.contains("it answers again"),
+        outcome.text.contains("it answers again"),
         "{}",
-        drilled.text
+        outcome.text
     );
-    drilled.assert_times(NodeMark, &[5.0], 0.35);
+    outcome.assert_times(NodeMark, &[5.0], 0.35);
 }
 
 #[tokio::test(start_paused = true)]
@@ -392,19 +392,19 @@ async fn a_drill_that_cannot_finish_reports_what_it_saw() {
             },
         ),
     ] {
-        let drilled = outage.drill().await.unwrap();
-        assert_eq!(drilled.ending, ending);
-        drilled.assert_times(NodeMark, &[5.0], 0.35);
-        drilled.assert_times(NewRequests, &[], 0.0);
+        let outcome = outage.drill().await.unwrap();
+        assert_eq!(outcome.ending, ending);
+        outcome.assert_times(NodeMark, &[5.0], 0.35);
+        outcome.assert_times(NewRequests, &[], 0.0);
         assert!(
-            drilled
+            outcome
                 .text
                 .contains("its endpoint was still in the Service"),
             "{}",
-            drilled.text
+            outcome.text
         );
     }
-    let drilled = Outage {
+    let outcome = Outage {
         hangs: (0.0..NEVER, 1),
         ..ENFORCED
     }
@@ -412,22 +412,22 @@ async fn a_drill_that_cannot_finish_reports_what_it_saw() {
     .await
     .unwrap();
     assert!(
-        drilled.timeline.is_empty() && drilled.text.contains("cannot read"),
-        "{drilled:?}"
+        outcome.timeline.is_empty() && outcome.text.contains("cannot read"),
+        "{outcome:?}"
     );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_deleted_node_counts_as_marked() {
-    let drilled = Outage {
+    let outcome = Outage {
         deleted: 4.0,
         ..ENFORCED
     }
     .drill()
     .await
     .unwrap();
-    assert_eq!(drilled.ending, Ending::Complete);
-    drilled.assert_times(NodeMark, &[4.0], 0.35);
+    assert_eq!(outcome.ending, Ending::Complete);
+    outcome.assert_times(NodeMark, &[4.0], 0.35);
 }
 
 #[tokio::test(start_paused = true)]

@@ -9,12 +9,12 @@ use serde::Serialize;
 
 use super::pod::{Connection, Sample};
 
-/// The node counts as cut once no client has had its answer for this long.
-const SILENT_S: f64 = 2.0;
+/// The node counts as cut once no client has had an answer from it for this long.
+const CUT_AFTER_SILENCE_S: f64 = 2.0;
 /// With one dead endpoint of six, the 100 requests that end in this time all succeed once in 10⁸ times.
-const QUIET_S: f64 = 5.0;
+const RECOVERED_AFTER_S: f64 = 5.0;
 /// How long after the Node's mark an open connection is waited for. TCP alone takes 15 minutes.
-const HANGS_S: f64 = 20.0;
+const OPEN_CONNECTION_WAIT_S: f64 = 20.0;
 /// The marks that every drill waits for, with the text for one that never came.
 const MARKS: [(Stage, &str); 3] = [
     (Stage::NodeMark, "the Node was still Ready"),
@@ -68,7 +68,7 @@ pub(super) struct Timeline {
     /// The last answer, once the node is silent.
     cut: Option<f64>,
     node_runs: bool,
-    /// Those that were returned are in order of time, and a stage that never ended comes last.
+    /// The entries already returned are in order of time, and a stage that never ended comes last.
     entries: Vec<Entry>,
     /// How many of them were returned.
     shown: usize,
@@ -121,7 +121,9 @@ impl Timeline {
     pub(super) fn obstacle(&self) -> Option<String> {
         for (index, node) in &self.nodes {
             let (_, sample) = self.clients.get(index).copied().unwrap_or_default();
-            if sample.connection != Connection::Open || sample.now - sample.failed < QUIET_S {
+            if sample.connection != Connection::Open
+                || sample.now - sample.failed < RECOVERED_AFTER_S
+            {
                 return Some(format!(
                     "the client on {node} does not reach every pod through the Service; check the \
                      pod network and the namespace's NetworkPolicies"
@@ -152,7 +154,7 @@ impl Timeline {
             latest(|sample| sample.now),
         );
         match self.cut {
-            None if now - answered >= SILENT_S => {
+            None if now - answered >= CUT_AFTER_SILENCE_S => {
                 self.cut = Some(answered);
                 self.add(
                     Stage::LastAnswer,
@@ -164,7 +166,7 @@ impl Timeline {
             }
             None => {}
             // Nothing has reacted to this silence, so the real cut may still come.
-            Some(cut) if answered > cut + SILENT_S / 2.0 && self.entries.len() == 1 => {
+            Some(cut) if answered > cut + CUT_AFTER_SILENCE_S / 2.0 && self.entries.len() == 1 => {
                 self.entries.clear();
                 self.shown = 0;
                 let text = "it answers again; waiting for the cut";
@@ -172,7 +174,7 @@ impl Timeline {
                 self.cut = None;
                 return std::mem::take(&mut self.entries);
             }
-            Some(cut) if answered > cut + SILENT_S / 2.0 => self.node_runs = true,
+            Some(cut) if answered > cut + CUT_AFTER_SILENCE_S / 2.0 => self.node_runs = true,
             Some(cut) => {
                 for (stage, (seen, text)) in self.marked.clone() {
                     let earliest = self.unmarked.get(&stage).copied().unwrap_or(cut);
@@ -186,7 +188,7 @@ impl Timeline {
     }
 
     /// The earliest time that a further entry can have. A failed request is known to be the last only
-    /// [`QUIET_S`] later.
+    /// [`RECOVERED_AFTER_S`] later.
     fn settled_until(&self) -> f64 {
         let marks = self.unmarked.iter();
         let marks = marks.filter_map(|(stage, time)| self.awaits(*stage).then_some(*time));
@@ -213,7 +215,7 @@ impl Timeline {
         for (index, (origin, sample)) in self.clients.clone() {
             let (client, now) = (Some(index), origin + sample.now);
             let failed = cut.max(origin + sample.failed);
-            if self.has(Stage::Endpoint, None) && now - failed >= QUIET_S {
+            if self.has(Stage::Endpoint, None) && now - failed >= RECOVERED_AFTER_S {
                 let text = if failed > cut {
                     "last failed new request"
                 } else {
@@ -224,7 +226,7 @@ impl Timeline {
             if let Connection::Recovered(at) = sample.connection {
                 let (at, text) = (origin + at, "the open connection was closed and replaced");
                 self.add(Stage::OpenConnection, client, at, Some(at), text);
-            } else if node_marked.is_some_and(|marked| now - marked >= HANGS_S) {
+            } else if node_marked.is_some_and(|marked| now - marked >= OPEN_CONNECTION_WAIT_S) {
                 self.add(
                     Stage::OpenConnection,
                     client,

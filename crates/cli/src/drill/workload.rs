@@ -72,7 +72,8 @@ impl<'a> Workload<'a> {
         ensure!(index > 0, "the pod on {node} cannot start: {reason}");
         self.left_out.insert(index, LeftOut { node, reason });
         let reasons = self.left_out.values();
-        let reasons = Vec::from_iter(reasons.map(|it| format!("on {}: {}", it.node, it.reason)));
+        let reasons =
+            Vec::from_iter(reasons.map(|client| format!("on {}: {}", client.node, client.reason)));
         ensure!(
             self.clients().next().is_some(),
             "no client can run; {}",
@@ -146,7 +147,8 @@ impl<'a> Workload<'a> {
         let mut pending = None;
         let clients = Vec::from_iter(self.clients().map(|(index, _)| index));
         for index in [0].into_iter().chain(clients) {
-            let pod = crate::pages::get(self.cluster, &self.pod_path(index), API_TIMEOUT).await;
+            let pod =
+                crate::pagination::get(self.cluster, &self.pod_path(index), API_TIMEOUT).await;
             if let Some(reason) = failure(&pod) {
                 self.leave_out(index, reason)?;
                 continue;

@@ -1,4 +1,4 @@
-//! One `NodeFence`, with its proof and its next step in words.
+//! Summarizes one `NodeFence`, and describes its proof and its next step.
 
 use jiff::Timestamp;
 use kube::ResourceExt;
@@ -40,12 +40,13 @@ impl Fence {
             since_s: since.map(|seconds| seconds.try_into().unwrap_or_default()),
             reason: status.reason.clone(),
             message: status.message.clone(),
-            stalled: conditions
-                .any(|it| it.type_ == "Stalled" && it.status == ConditionStatus::True),
+            stalled: conditions.any(|condition| {
+                condition.type_ == "Stalled" && condition.status == ConditionStatus::True
+            }),
             policy: status.policy.clone(),
             method: status.method.clone(),
             proof: proof(status),
-            next: next(status).map(|next| next.replace("NODE", &node)),
+            next: next_step(status).map(|next| next.replace("NODE", &node)),
             node,
         })
     }
@@ -83,7 +84,7 @@ fn proof(status: &NodeFenceStatus) -> Option<String> {
 }
 
 /// Returns the next step, with `NODE` for the node's name. An unknown reason gets that of its phase.
-fn next(status: &NodeFenceStatus) -> Option<&'static str> {
+fn next_step(status: &NodeFenceStatus) -> Option<&'static str> {
     let by_phase = match status.phase {
         Phase::Completed | Phase::Aborted => return None,
         Phase::Pending => "the fence continues once this reason no longer applies",
@@ -94,11 +95,11 @@ fn next(status: &NodeFenceStatus) -> Option<&'static str> {
             "the fencer removes its taint when the node is Ready with a new boot ID"
         }
     };
-    let by_reason = Reason::parse(&status.reason).and_then(next_after);
+    let by_reason = Reason::parse(&status.reason).and_then(next_step_for);
     Some(by_reason.unwrap_or(by_phase))
 }
 
-pub(super) const fn next_after(reason: Reason) -> Option<&'static str> {
+pub(super) const fn next_step_for(reason: Reason) -> Option<&'static str> {
     Some(match reason {
         Reason::NoProof => {
             "fix the device, or make sure that the machine is off and run: kubectl swimlet fence NODE"

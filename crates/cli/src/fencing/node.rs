@@ -122,10 +122,14 @@ impl Policy {
             fencing: fencing.map(|fencing| fencing.mode),
             methods: methods.map(|method| method.name.clone()).collect(),
             unhealthy_conditions: fencing
-                .map(|it| it.unhealthy_conditions.clone())
+                .map(|fencing| fencing.unhealthy_conditions.clone())
                 .unwrap_or_default(),
-            delete_node_after_seconds: fencing.and_then(|it| it.delete_node_after_seconds),
-            device_problems: problems.filter(|it| it.node == node).cloned().collect(),
+            delete_node_after_seconds: fencing
+                .and_then(|fencing| fencing.delete_node_after_seconds),
+            device_problems: problems
+                .filter(|problem| problem.node == node)
+                .cloned()
+                .collect(),
         }
     }
 
@@ -141,9 +145,11 @@ impl Policy {
             Some(mode) => format!("fencing {mode:?} with {}", self.methods.join(", ")),
         };
         let repairs = self.unhealthy_conditions.iter();
-        let repairs = repairs.map(|it| format!("; repairs {it} after {}", it.duration));
+        let repairs =
+            repairs.map(|condition| format!("; repairs {condition} after {}", condition.duration));
         let deletion = self.delete_node_after_seconds;
-        let deletion = deletion.map(|it| format!("; deletes a released Node after {it}s"));
+        let deletion =
+            deletion.map(|seconds| format!("; deletes a released Node after {seconds}s"));
         let fencing = fencing + &repairs.chain(deletion).collect::<String>();
         format!("{}: {}; {fencing}", self.name, settings.join(", "))
     }

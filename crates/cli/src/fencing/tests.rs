@@ -1,3 +1,5 @@
+//! Tests of how `status` and `explain` show policies and fences, with fixtures that `doctor` shares.
+
 use std::collections::BTreeMap;
 
 use serde_json::{Value, from_value, json};
@@ -47,7 +49,7 @@ pub(crate) fn wrong_password(node: &str) -> Value {
     json!({ "node": node, "method": "bmc", "reason": "Unauthorized", "message": "wrong password" })
 }
 
-fn words(page: &Page) -> String {
+fn page_text(page: &Page) -> String {
     let text = page.plain();
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
@@ -57,11 +59,11 @@ fn explain(policies: &[NodeLivenessPolicy], fences: &[NodeFence]) -> (String, Va
     let mut page = Page::default();
     node.show_policies(&mut page);
     node.show_fence(&mut page);
-    (words(&page), serde_json::to_value(node).unwrap())
+    (page_text(&page), serde_json::to_value(node).unwrap())
 }
 
 #[test]
-fn explain_shows_the_policy_the_device_and_the_way_out_of_a_stalled_fence() {
+fn explain_shows_the_policy_the_device_and_the_next_step_of_a_stalled_fence() {
     let problems = json!([wrong_password("n1"), wrong_password("n2")]);
     let fences = [
         fence("n0", "Released", Reason::AwaitingReturn, Some("bmc")),
@@ -82,7 +84,7 @@ fn explain_shows_the_policy_the_device_and_the_way_out_of_a_stalled_fence() {
 }
 
 #[test]
-fn explain_is_silent_without_policies_and_names_an_overlap() {
+fn explain_prints_nothing_without_policies_and_names_an_overlap() {
     assert_eq!(explain(&[], &[]).0, "");
     let both = ["a", "b"].map(|name| policy(name, &json!([])));
     assert!(explain(&both, &[]).0.ends_with("the node is never fenced"));
@@ -104,7 +106,7 @@ fn a_method_is_proof_only_once_the_release_has_begun() {
 fn every_stalled_reason_has_a_next_step_of_its_own() {
     let can_stall = |reason: &&Reason| reason.is_stalled_after(std::time::Duration::MAX);
     for &reason in Reason::ALL.iter().filter(can_stall) {
-        assert!(fence::next_after(reason).is_some(), "{reason:?}");
+        assert!(fence::next_step_for(reason).is_some(), "{reason:?}");
     }
 }
 
@@ -118,7 +120,7 @@ fn status_lists_open_fences_with_the_stalled_ones_first() {
     let mut page = Page::default();
     table(&mut page, &open(&fences, now()));
     assert_eq!(
-        words(&page),
+        page_text(&page),
         "Fences NODE FOR PHASE n3 5 min Pending (BudgetExhausted), stalled \
          n1 5 min Released (AwaitingReturn)"
     );
@@ -136,8 +138,8 @@ fn a_missing_permission_is_reported_only_where_there_are_policies() {
             ..AggregatorPod::default()
         });
         let refused = Unreadable::Forbidden("list nodefences.swimlet.dev".to_owned());
-        or_report::<NodeFence>(Err(refused), &mut discovery);
-        discovery.missing_rights
+        or_record_error::<NodeFence>(Err(refused), &mut discovery);
+        discovery.missing_permissions
     };
     assert!(missing(0).is_empty());
     assert_eq!(missing(1), ["list nodefences.swimlet.dev"]);

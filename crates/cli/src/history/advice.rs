@@ -12,7 +12,7 @@ use crate::enforcement::all_are_enforced;
 use crate::text::{age, count};
 
 pub(crate) const DAY_MS: u64 = 24 * 3_600 * 1_000;
-/// Advice rests on this much covered time: enough for weekly jobs, and a cause that was fixed does
+/// Advice is based on this much covered time: enough for weekly jobs, and a cause that was fixed does
 /// not count for ever.
 const WEEK_MS: u64 = 7 * DAY_MS;
 
@@ -53,7 +53,7 @@ impl Advice {
         } else if status.is_none() {
             let text = "None, because only an aggregator can report the mode and the profile";
             (Action::Keep, text.into())
-        } else if let Some((_, text)) = remedy(&week, status) {
+        } else if let Some((_, text)) = recommended_setting(&week, status) {
             (Action::Tune, text)
         } else if status.is_some_and(all_are_enforced) {
             (
@@ -82,16 +82,20 @@ impl Advice {
     }
 }
 
-/// Returns the Helm value that would have spared the brief outages, and a sentence about it; `None`
-/// if the present settings do. A policy may override those, so they count only without policies.
-pub(crate) fn remedy(week: &Totals, status: Option<&v1::Status>) -> Option<(String, String)> {
+/// Returns the Helm value that would have avoided marks in the brief outages, and a sentence about it;
+/// `None` if the current settings do. A policy may override those, so they count only without
+/// policies.
+pub(crate) fn recommended_setting(
+    week: &Totals,
+    status: Option<&v1::Status>,
+) -> Option<(String, String)> {
     let longest = Duration::from_millis(week.longest_brief_ms);
-    let spares = |status: &v1::Status| {
+    let avoids_marks = |status: &v1::Status| {
         let threshold = status.profile.parse().map(Profile::persistence);
         let (_, delay) = node_mark_delay(status).unwrap_or_default();
         status.policies.is_empty() && longest < delay.max(threshold.unwrap_or_default())
     };
-    if longest.is_zero() || status.is_some_and(spares) {
+    if longest.is_zero() || status.is_some_and(avoids_marks) {
         return None;
     }
     let delay = |seconds: u64| {
@@ -125,8 +129,8 @@ pub(crate) fn last_week(record: &History) -> Totals {
     week.unwrap_or_else(|| totals_since(record, 0))
 }
 
-/// Of a day that began before `from_ms`, this counts all folded incidents, and only the time that is
-/// certain to be covered.
+/// Of a day that began before `from_ms`, this counts all incidents in its daily totals, and only the time
+/// that is certain to be covered.
 pub(crate) fn totals_since(record: &History, from_ms: u64) -> Totals {
     let mut totals = Totals::default();
     totals.from_ms = from_ms.max(record.days.first().map_or(0, |day| day.from_ms));

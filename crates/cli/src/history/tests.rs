@@ -72,7 +72,7 @@ fn only_a_clean_week_and_a_detected_failure_advise_enforce() {
 }
 
 #[tokio::test]
-async fn an_account_that_may_not_ask_the_aggregators_gets_no_advice_on_their_settings() {
+async fn an_account_that_may_not_query_the_aggregators_gets_no_advice_on_their_settings() {
     for (days, outcome) in [(1, "failure"), (7, "failure"), (7, "brief"), (7, "unknown")] {
         let stored = json!(record(days, &[incident(0, outcome, 14)])).to_string();
         // The permissions of the role `view`.
@@ -100,7 +100,7 @@ async fn an_account_that_may_not_ask_the_aggregators_gets_no_advice_on_their_set
 }
 
 #[test]
-fn the_advice_names_the_least_setting_that_spares_the_brief_outages() {
+fn the_advice_names_the_smallest_change_that_avoids_marks_in_brief_outages() {
     let advice = |away_s, status: Value| {
         let record = record(
             7,
@@ -175,7 +175,7 @@ fn a_mark_without_earlier_evidence_gets_no_time() {
 }
 
 #[test]
-fn an_odd_incident_stays_one_line_of_text() {
+fn a_malformed_incident_stays_one_line_of_text() {
     let odd = json!({
         "node": format!("{}\n\u{1b}[2J", "n".repeat(200)), "began_ms": u64::MAX,
         "marked_ms": 0, "kubernetes_ms": u64::MAX, "outcome": "failure",

@@ -7,7 +7,7 @@ use swimlet_api::v1::connections::CLOSED_WITHIN;
 use super::forecast::{Failure, Forecast, Recovery, serves_api};
 use super::kube_proxy::{KubeProxy, RETRANSMIT_S, Route};
 use super::report::Outage::{self, DependsOnProxy, NotChecked, Timed, UntilNodeReturns};
-use super::report::{BRIEF_S, Cause, Compared, Finding, Reach};
+use super::report::{BRIEF_S, BlastRadius, Cause, Compared, Finding};
 use super::settings::Cleaner;
 use super::snapshot::Lease;
 use super::timeline::Detector;
@@ -49,26 +49,26 @@ impl<'a> Assessment<'a> {
     /// Returns the findings. A Service can have several, of which the worst counts.
     pub(super) fn findings(&self) -> Vec<Finding> {
         let failure = self.failure;
-        let mut found = Vec::from_iter(failure.control_plane.map(|why| {
+        let mut findings = Vec::from_iter(failure.control_plane.map(|why| {
             let stopped = |_: &Forecast| Recovery::new(UntilNodeReturns, Cause::ControlPlane, why);
-            self.finding(CONTROL_PLANE.to_owned(), Reach::ControlPlane, stopped)
+            self.finding(CONTROL_PLANE.to_owned(), BlastRadius::ControlPlane, stopped)
         }));
         for lost in failure.replicas.values() {
-            found.extend(self.workload(lost));
+            findings.extend(self.workload(lost));
             for replica in lost {
                 let services = replica.services.iter();
                 let stale = services.filter(|service| service.publishes_unready);
-                found.extend(stale.map(|service| self.stale_endpoint(replica, service)));
+                findings.extend(stale.map(|service| self.stale_endpoint(replica, service)));
             }
         }
         for node in failure.nodes {
-            let leases = &failure.snapshot.tenants[*node].leases;
-            found.extend(leases.iter().filter_map(|lease| self.leader(lease)));
+            let leases = &failure.snapshot.node_workloads[*node].leases;
+            findings.extend(leases.iter().filter_map(|lease| self.leader(lease)));
         }
-        found.extend(failure.webhooks.iter().map(|index| self.webhook(*index)));
-        found.extend(self.connections());
-        found.extend(self.kube_proxy());
-        found
+        findings.extend(failure.webhooks.iter().map(|index| self.webhook(*index)));
+        findings.extend(self.connections());
+        findings.extend(self.kube_proxy());
+        findings
     }
 
     /// Returns how long Services send new requests to the lost pods; `None` without a control plane.
@@ -82,7 +82,7 @@ impl<'a> Assessment<'a> {
             Timed(0)
         };
         let outages = self.outages(&self.forecasts, |forecast| {
-            self.routed(forecast).max(at_least)
+            self.routes_updated(forecast).max(at_least)
         });
         self.failure.control_plane.is_none().then_some(outages)
     }
@@ -99,20 +99,20 @@ impl<'a> Assessment<'a> {
         outages
     }
 
-    /// Estimates an outage in every forecast. The cause is the one that applies today.
+    /// Estimates an outage in every forecast. The cause is the one that applies with the current settings.
     fn finding(
         &self,
         workload: String,
-        reach: Reach,
+        blast_radius: BlastRadius,
         estimate: impl Fn(&Forecast) -> Recovery,
     ) -> Finding {
-        let today = estimate(&self.forecasts.swimlet);
+        let current = estimate(&self.forecasts.swimlet);
         let compare = |forecasts| self.outages(forecasts, |forecast| estimate(forecast).outage);
         let outages = compare(&self.forecasts);
-        let partial = reach.is_partial();
-        let is_brief = today.cause == Cause::Restart || outages.swimlet <= Timed(BRIEF_S);
+        let partial = blast_radius.is_partial();
+        let is_brief = current.cause == Cause::Restart || outages.swimlet <= Timed(BRIEF_S);
         Finding {
-            group: match (today.cause, today.webhook) {
+            group: match (current.cause, current.webhook) {
                 (Cause::ControlPlane, _) => CONTROL_PLANE.to_owned(),
                 (_, Some(index)) => self.backend(index),
                 _ => workload.clone(),
@@ -120,13 +120,13 @@ impl<'a> Assessment<'a> {
             workload,
             node: None,
             partial,
-            reach,
+            blast_radius,
             outages,
             node_deleted: (self.node_deleted.as_ref().map(compare))
                 .filter(|deleted| *deleted != outages),
-            reason: today.cause,
-            cause: today.detail,
-            change: (!partial || !is_brief).then(|| today.cause.change(partial)),
+            reason: current.cause,
+            cause: current.detail,
+            change: (!partial || !is_brief).then(|| current.cause.change(partial)),
             command: None,
         }
     }
@@ -137,12 +137,12 @@ impl<'a> Assessment<'a> {
         backends[0].workload.id.clone()
     }
 
-    /// Returns `None` if the surviving replicas stand in for the `lost` ones.
+    /// Returns `None` if the surviving replicas can do the work of the `lost` ones.
     fn workload(&self, lost: &[Rc<Replica>]) -> Option<Finding> {
         let (failure, first) = (self.failure, lost.first()?);
         let id = &first.workload.id;
         let (is_whole, is_job) = (
-            failure.whole(id).is_some(),
+            failure.fully_lost(id).is_some(),
             first.workload.controller == Controller::Job,
         );
         if is_whole && !is_job {
@@ -153,19 +153,21 @@ impl<'a> Assessment<'a> {
             volumes.any(|volume| volume.affinity.is_some())
                 && failure.obstacle(replica) == Some(Obstacle::LocalVolume)
         };
-        let missed = lost.iter().filter(|replica| {
+        let uncovered = lost.iter().filter(|replica| {
             is_job || replica.has_identity() || replica.has_exclusive_volume() || is_pinned(replica)
         });
-        let today = &self.forecasts.swimlet;
-        let recoveries = missed.map(|replica| (replica, today.recovery(replica)));
-        let (last, recovery) = recoveries.max_by_key(|(_, recovery)| recovery.outage)?;
+        let current = &self.forecasts.swimlet;
+        let recoveries = uncovered.map(|replica| (replica, current.recovery(replica)));
+        let (slowest, recovery) = recoveries.max_by_key(|(_, recovery)| recovery.outage)?;
         let is_indexed = (failure.snapshot.jobs.get(id)).is_some_and(|job| job.is_indexed());
-        let reach = if is_whole || is_indexed || recovery.cause == Cause::JobFails {
-            Reach::Workload
+        let blast_radius = if is_whole || is_indexed || recovery.cause == Cause::JobFails {
+            BlastRadius::Workload
         } else {
-            Reach::Part
+            BlastRadius::Part
         };
-        let mut finding = self.finding(id.clone(), reach, |forecast| forecast.recovery(last));
+        let mut finding = self.finding(id.clone(), blast_radius, |forecast| {
+            forecast.recovery(slowest)
+        });
         if is_job && finding.reason == Cause::Restart {
             finding.change = None;
         }
@@ -174,8 +176,8 @@ impl<'a> Assessment<'a> {
 
     fn whole_workload(&self, first: &Replica, replicas: &[Rc<Replica>]) -> Finding {
         let workload = &first.workload;
-        let mut finding = self.finding(workload.id.clone(), first.reach(), |forecast| {
-            forecast.first_back(replicas)
+        let mut finding = self.finding(workload.id.clone(), first.blast_radius(), |forecast| {
+            forecast.earliest_recovery(replicas)
         });
         let node = &self.failure.snapshot.nodes[first.node].metadata.name;
         let is_pinned = || self.failure.obstacle(first) == Some(Obstacle::NoOtherNode);
@@ -184,7 +186,7 @@ impl<'a> Assessment<'a> {
         match (workload.controller, finding.reason) {
             _ if belongs_to_node
                 && first.services.is_empty()
-                && first.reach() == Reach::Workload =>
+                && first.blast_radius() == BlastRadius::Workload =>
             {
                 finding.change = None;
             }
@@ -206,21 +208,24 @@ impl<'a> Assessment<'a> {
             let mut webhooks = backend.workload.webhooks.iter();
             webhooks.any(|(id, _)| *id == index)
         });
-        let (reach, blocked) = if failure.nodes.iter().any(sees_taints) {
-            (Reach::Pods, "the node's taints, including the fencer's")
+        let (blast_radius, blocked) = if failure.nodes.iter().any(sees_taints) {
+            (
+                BlastRadius::Pods,
+                "the node's taints, including the fencer's",
+            )
         } else if sees_itself {
-            (Reach::Pods, "the replacement of its own backends")
+            (BlastRadius::Pods, "the replacement of its own backends")
         } else if !webhook.pod_steps.is_empty() {
-            (Reach::Pods, "every pod that it matches")
+            (BlastRadius::Pods, "every pod that it matches")
         } else {
-            (Reach::Workload, "every request that it matches")
+            (BlastRadius::Workload, "every request that it matches")
         };
         let detail =
             format!("it fails closed and has no backend elsewhere, so it blocks {blocked}");
         let name = format!("Webhook {}", webhook.spec.name);
         Finding {
             group: self.group_of(&webhook.backends),
-            ..self.finding(name, reach, |forecast| {
+            ..self.finding(name, blast_radius, |forecast| {
                 Recovery::new(forecast.webhook(index).outage, Cause::Webhook, &detail)
             })
         }
@@ -228,20 +233,22 @@ impl<'a> Assessment<'a> {
 
     /// Returns the group of the finding about these lost pods.
     fn group_of(&self, replicas: &[Rc<Replica>]) -> String {
-        let today = |forecast: &Forecast| forecast.first_back(replicas);
+        let estimate = |forecast: &Forecast| forecast.earliest_recovery(replicas);
         let workload = replicas[0].workload.id.clone();
-        self.finding(workload, Reach::Workload, today).group
+        self.finding(workload, BlastRadius::Workload, estimate)
+            .group
     }
 
-    /// An evicted pod stays Terminating while its node is away, and such a Service keeps even that.
+    /// The finding for a Service with `publishNotReadyAddresses`. An evicted pod stays Terminating
+    /// while its node is down, and such a Service keeps even that endpoint.
     fn stale_endpoint(&self, replica: &Replica, service: &Service) -> Finding {
         let name = format!("Service {}/{}", replica.workload.namespace, service.name);
         let detail =
             "publishNotReadyAddresses keeps a dead pod's endpoint until a fence deletes the pod";
-        let mut finding = self.finding(name, Reach::Part, |forecast| {
+        let mut finding = self.finding(name, BlastRadius::Part, |forecast| {
             Recovery::new(forecast.deleted(replica), Cause::PublishesNotReady, detail)
         });
-        // Peers find each other through a headless one, and need the setting. That includes our own.
+        // Peers find each other through a headless one, and need the setting. So do swimlet's.
         finding.change.take_if(|_| service.is_headless);
         finding
     }
@@ -254,19 +261,20 @@ impl<'a> Assessment<'a> {
             return None;
         }
         let holder = lease.holder.as_ref();
-        let candidates = holder.and_then(|holder| failure.whole(&holder.workload.id));
+        let candidates = holder.and_then(|holder| failure.fully_lost(&holder.workload.id));
         let next = candidates.map_or("a standby", |_| "its replacement");
         let detail = format!("the leader fails, and {next} waits {duration_s} s for the Lease");
-        let reach = if candidates.is_some() || failure.control_plane.is_some() {
-            Reach::Workload
+        let blast_radius = if candidates.is_some() || failure.control_plane.is_some() {
+            BlastRadius::Workload
         } else {
-            Reach::Part
+            BlastRadius::Part
         };
-        let mut finding = self.finding(format!("Lease {}", lease.name), reach, |forecast| {
+        let mut finding = self.finding(format!("Lease {}", lease.name), blast_radius, |forecast| {
             if let Some(why) = failure.control_plane {
                 return Recovery::new(UntilNodeReturns, Cause::ControlPlane, why);
             }
-            let running = candidates.map_or(Timed(0), |lost| forecast.first_back(lost).outage);
+            let running =
+                candidates.map_or(Timed(0), |lost| forecast.earliest_recovery(lost).outage);
             Recovery::new(running.plus(duration_s), Cause::LeaderLease, &detail)
         });
         if let Some(candidates) = candidates {
@@ -284,7 +292,7 @@ impl<'a> Assessment<'a> {
             return None;
         }
         let name = "Open connections".to_owned();
-        let mut finding = self.finding(name, Reach::Part, |forecast| {
+        let mut finding = self.finding(name, BlastRadius::Part, |forecast| {
             let (seconds, detail) = match cleaned_s(forecast) {
                 Ok(seconds) => (
                     seconds,
@@ -324,10 +332,10 @@ impl<'a> Assessment<'a> {
     }
 
     /// Returns when the lost pods have left their endpoints, and the rules of a known kube-proxy.
-    fn routed(&self, forecast: &Forecast) -> Outage {
+    fn routes_updated(&self, forecast: &Forecast) -> Outage {
         let timelines = forecast.timelines.values();
         let endpoints_s = timelines.clone().map(|timeline| timeline.endpoints_s).max();
-        let left_s = match self.affected_kube_proxy().map(|proxy| (proxy, proxy.route)) {
+        let disconnected_s = match self.affected_kube_proxy().map(|proxy| (proxy, proxy.route)) {
             None => 0,
             Some((_, Route::Node(_))) => return UntilNodeReturns,
             // Connections to the API port do not wait for the node mark delay.
@@ -343,7 +351,11 @@ impl<'a> Assessment<'a> {
                 (proxy.stuck_s()).max(snapshot.election_s(nodes, FLOATING_ADDRESS_LEASE))
             }
         };
-        Timed(endpoints_s.unwrap_or_default().max(left_s + RECONNECT_S))
+        Timed(
+            endpoints_s
+                .unwrap_or_default()
+                .max(disconnected_s + RECONNECT_S),
+        )
     }
 
     /// Returns `None` unless a change to kube-proxy shortens [`Self::new_requests`].
@@ -369,8 +381,8 @@ impl<'a> Assessment<'a> {
                 Some(proxy.shorten_pings()?),
             ),
         };
-        let finding = self.finding("kube-proxy".to_owned(), Reach::Services, |forecast| {
-            Recovery::new(self.routed(forecast), cause, &detail)
+        let finding = self.finding("kube-proxy".to_owned(), BlastRadius::Services, |forecast| {
+            Recovery::new(self.routes_updated(forecast), cause, &detail)
         });
         Some(Finding {
             change: Some(cause.change(true)),

@@ -82,7 +82,10 @@ impl<'a> Failure<'a> {
         nodes: &'a BTreeSet<NodeId>,
     ) -> Self {
         let mut replicas = BTreeMap::<_, Vec<_>>::new();
-        for replica in nodes.iter().flat_map(|id| &snapshot.tenants[*id].replicas) {
+        for replica in nodes
+            .iter()
+            .flat_map(|id| &snapshot.node_workloads[*id].replicas)
+        {
             let siblings = replicas.entry(replica.workload.id.as_str()).or_default();
             siblings.push(Rc::clone(replica));
         }
@@ -102,7 +105,7 @@ impl<'a> Failure<'a> {
     }
 
     /// Returns all pods of a workload, unless one of them survives.
-    pub(super) fn whole(&self, workload: &str) -> Option<&[Rc<Replica>]> {
+    pub(super) fn fully_lost(&self, workload: &str) -> Option<&[Rc<Replica>]> {
         let lost = self.replicas.get(workload)?;
         (lost.len() == self.snapshot.replicas[workload].len()).then_some(lost)
     }
@@ -138,8 +141,8 @@ impl<'a> Failure<'a> {
         Some((job, as_u64(self.replicas[id].len())))
     }
 
-    /// Returns the recovery of a pod whose fate does not depend on the timeline.
-    fn fate(&self, replica: &Replica) -> Option<Recovery> {
+    /// Returns the recovery of a pod whose outcome does not depend on the timeline.
+    fn fixed_recovery(&self, replica: &Replica) -> Option<Recovery> {
         if let Some(why) = self.control_plane {
             return Some(Recovery::new(UntilNodeReturns, Cause::ControlPlane, why));
         }
@@ -199,7 +202,7 @@ impl<'a> Failure<'a> {
         Some(Recovery::new(outage, cause, detail))
     }
 
-    /// Returns what the pod's eviction does not achieve.
+    /// Describes what needs a fence, because the pod's eviction does not achieve it.
     fn what_needs_fence(&self, replica: &Replica) -> Option<&'static str> {
         let job = self.job(replica);
         match replica.workload.controller {
@@ -220,7 +223,7 @@ impl<'a> Forecast<'a> {
             deletes_nodes: false,
             webhooks: BTreeMap::new(),
         };
-        forecast.with_webhooks()
+        forecast.with_webhook_recoveries()
     }
 
     /// Returns the forecast for the case that clouds delete the failed Nodes.
@@ -229,12 +232,12 @@ impl<'a> Forecast<'a> {
             deletes_nodes: true,
             ..self.clone()
         };
-        forecast.with_webhooks()
+        forecast.with_webhook_recoveries()
     }
 
     /// Backends can wait for webhooks too. Each round resolves one link of such a chain, and a cycle
     /// keeps the first value.
-    fn with_webhooks(mut self) -> Self {
+    fn with_webhook_recoveries(mut self) -> Self {
         let down = &self.failure.webhooks;
         self.webhooks = down.iter().map(|id| (*id, UntilOperatorActs)).collect();
         for _ in down {
@@ -249,10 +252,10 @@ impl<'a> Forecast<'a> {
     }
 
     pub(super) fn webhook(&self, index: usize) -> Recovery {
-        self.first_back(&self.failure.snapshot.webhooks[index].backends)
+        self.earliest_recovery(&self.failure.snapshot.webhooks[index].backends)
     }
 
-    pub(super) fn first_back(&self, replicas: &[Rc<Replica>]) -> Recovery {
+    pub(super) fn earliest_recovery(&self, replicas: &[Rc<Replica>]) -> Recovery {
         let recoveries = replicas.iter().map(|replica| self.recovery(replica));
         let first = recoveries.min_by_key(|recovery| recovery.outage);
         first.unwrap_or_else(|| Recovery::new(Timed(0), Cause::Restart, ""))
@@ -260,18 +263,23 @@ impl<'a> Forecast<'a> {
 
     /// Returns when the pod's replacement is Ready.
     pub(super) fn recovery(&self, replica: &Replica) -> Recovery {
-        if let Some(fate) = self.failure.fate(replica) {
-            return fate;
+        if let Some(fixed_recovery) = self.failure.fixed_recovery(replica) {
+            return fixed_recovery;
         }
-        let own = self.replacement(replica, &|_| Timed(0));
-        let Some((slowest, step)) = self.blocks(replica).max_by_key(|(id, _)| self.webhooks[id])
+        let without_webhooks = self.replacement(replica, &|_| Timed(0));
+        let Some((slowest, step)) = self
+            .blocking_webhooks(replica)
+            .max_by_key(|(id, _)| self.webhooks[id])
         else {
-            return own;
+            return without_webhooks;
         };
         let admitted = |step| self.admitted(replica, step);
         let outage = self.replacement(replica, &admitted).outage;
-        if outage <= own.outage.plus(BRIEF_S) {
-            return Recovery { outage, ..own };
+        if outage <= without_webhooks.outage.plus(BRIEF_S) {
+            return Recovery {
+                outage,
+                ..without_webhooks
+            };
         }
         let name = &self.failure.snapshot.webhooks[slowest].spec.name;
         let blocked = match step {
@@ -293,12 +301,13 @@ impl<'a> Forecast<'a> {
         }
         let steps = [Step::Taint, Step::Status, Step::Delete];
         let admitted = steps.map(|step| self.admitted(replica, step));
-        let deleted = at(self.fenced_s(replica).ok()).min(at(self.collected_s(replica)));
+        let deleted = timed_or_manual(self.fenced_s(replica).ok())
+            .min(timed_or_manual(self.collected_s(replica)));
         admitted.into_iter().fold(deleted, Outage::max)
     }
 
     /// Returns the webhooks that are down and see a step of the pod's replacement, the first step last.
-    fn blocks(&self, replica: &Replica) -> impl Iterator<Item = (usize, Step)> {
+    fn blocking_webhooks(&self, replica: &Replica) -> impl Iterator<Item = (usize, Step)> {
         let snapshot = self.failure.snapshot;
         let of_pod = replica.workload.webhooks.iter().rev().copied();
         let of_pod = of_pod.filter(|(id, _)| self.webhooks.contains_key(id));
@@ -310,7 +319,9 @@ impl<'a> Forecast<'a> {
     }
 
     fn admitted(&self, replica: &Replica, step: Step) -> Outage {
-        let blocking = self.blocks(replica).filter(|(_, seen)| *seen == step);
+        let blocking = self
+            .blocking_webhooks(replica)
+            .filter(|(_, seen)| *seen == step);
         let back = blocking.map(|(id, _)| self.webhooks[&id]);
         back.max().unwrap_or(Timed(0))
     }
@@ -339,25 +350,27 @@ impl<'a> Forecast<'a> {
         }
     }
 
-    /// Returns when a pod that is set to `Failed` and deleted at this time no longer holds up its
+    /// Returns when a pod that is set to `Failed` and deleted at this time no longer blocks its
     /// replacement. Both the fencer and the garbage collector try until they succeed.
-    fn ended(replica: &Replica, seconds: Option<u64>, admitted: Admitted) -> Outage {
+    fn terminated(replica: &Replica, seconds: Option<u64>, admitted: Admitted) -> Outage {
         let deletion = replica.has_identity().then_some(Step::Delete);
         let steps = [Step::Taint, Step::Status].into_iter().chain(deletion);
-        steps.map(admitted).fold(at(seconds), Outage::max)
+        steps
+            .map(admitted)
+            .fold(timed_or_manual(seconds), Outage::max)
     }
 
     fn replacement(&self, replica: &Replica, admitted: Admitted) -> Recovery {
-        let (waiting, fenced_s) = (
+        let (needs_fence, fenced_s) = (
             self.failure.what_needs_fence(replica),
             self.fenced_s(replica),
         );
         let if_attached = |seconds| u64::from(replica.has_exclusive_volume()) * seconds;
-        let fenced = Self::ended(replica, fenced_s.ok(), admitted);
-        let collected = Self::ended(replica, self.collected_s(replica), admitted);
+        let fenced = Self::terminated(replica, fenced_s.ok(), admitted);
+        let collected = Self::terminated(replica, self.collected_s(replica), admitted);
         let evicted =
-            waiting.map_or_else(|| self.evicted(replica, admitted), |_| UntilOperatorActs);
-        let (mut cause, mut detail) = match (fenced_s, waiting, replica.evicted_after_s) {
+            needs_fence.map_or_else(|| self.evicted(replica, admitted), |_| UntilOperatorActs);
+        let (mut cause, mut detail) = match (fenced_s, needs_fence, replica.evicted_after_s) {
             _ if fenced < evicted => (
                 Cause::Restart,
                 "the pod is replaced after the fence".to_owned(),
@@ -379,7 +392,7 @@ impl<'a> Forecast<'a> {
                 format!("the pod tolerates an unreachable node for {seconds} s"),
             ),
         };
-        let mut free = evicted
+        let mut replaceable = evicted
             .min(fenced)
             .min(collected.plus(if_attached(FORCE_DETACH_S)));
         if let Some((job, lost)) = self.failure.job(replica) {
@@ -390,15 +403,15 @@ impl<'a> Forecast<'a> {
                 Timed(back_off_s),
                 count(lost, "failed pod")
             );
-            if backed_off > free.plus(BRIEF_S) {
+            if backed_off > replaceable.plus(BRIEF_S) {
                 (cause, detail) = (Cause::JobBackOff, back_off);
             } else if cause == Cause::NeedsFence && back_off_s > TOLERATION_MIN_S {
                 detail = format!("{detail}; even with a fence, {back_off}");
             }
-            free = free.max(backed_off);
+            replaceable = replaceable.max(backed_off);
         }
-        let ready = free.plus(START_S + if_attached(ATTACH_S));
-        let outage = retried(ready, admitted(Step::Create));
+        let ready = replaceable.plus(START_S + if_attached(ATTACH_S));
+        let outage = ready_after_retries(ready, admitted(Step::Create));
         match (replica.workload.controller, outage) {
             (Controller::WaitingOperator, Timed(_)) => {
                 Recovery::new(DependsOnOperator, cause, detail)
@@ -408,20 +421,22 @@ impl<'a> Forecast<'a> {
     }
 }
 
-fn at(seconds: Option<u64>) -> Outage {
+/// Without a time, the outage lasts until an operator acts.
+fn timed_or_manual(seconds: Option<u64>) -> Outage {
     seconds.map_or(UntilOperatorActs, Timed)
 }
 
-/// Returns when a pod is Ready that would have been at `own`, if it is refused until `back`.
-fn retried(own: Outage, back: Outage) -> Outage {
-    let (Timed(own_s), Timed(back_s)) = (own, back) else {
-        return own.max(back);
+/// Returns when a pod is Ready that would have been at `unblocked`, if it is refused until `admitted`.
+fn ready_after_retries(unblocked: Outage, admitted: Outage) -> Outage {
+    let (Timed(unblocked_s), Timed(admitted_s)) = (unblocked, admitted) else {
+        return unblocked.max(admitted);
     };
-    let refused_s = back_s.saturating_sub(own_s.saturating_sub(START_S));
+    let refused_s = admitted_s.saturating_sub(unblocked_s.saturating_sub(START_S));
     if refused_s > RETRY_MAX_S {
-        return back.plus(RETRY_MAX_S);
+        return admitted.plus(RETRY_MAX_S);
     }
-    own.plus((refused_s * 1_000 / RETRY_FIRST_MS).next_power_of_two() * RETRY_FIRST_MS / 1_000)
+    unblocked
+        .plus((refused_s * 1_000 / RETRY_FIRST_MS).next_power_of_two() * RETRY_FIRST_MS / 1_000)
 }
 
 /// Whether the node runs an API server, going by its labels.
@@ -435,14 +450,14 @@ pub(super) fn serves_api(node: &Node) -> bool {
 fn control_plane_loss(snapshot: &Snapshot, lost: &BTreeSet<NodeId>) -> Option<&'static str> {
     let (all, nodes) = (&snapshot.control_plane, &snapshot.nodes);
     all.iter().find(|id| lost.contains(id))?;
-    let is_left = |id: &&NodeId| !lost.contains(id) && nodes[**id].is_ready();
+    let survives = |id: &&NodeId| !lost.contains(id) && nodes[**id].is_ready();
     let is_etcd = |id: &NodeId| nodes[*id].metadata.labels.contains_key(ETCD_LABEL);
     let names_etcd = all.iter().any(is_etcd);
     let etcd = all.iter().filter(|id| !names_etcd || is_etcd(id));
     let mut servers = all.iter().filter(|id| serves_api(&nodes[**id])).peekable();
-    if 2 * etcd.clone().filter(is_left).count() <= etcd.count() {
+    if 2 * etcd.clone().filter(survives).count() <= etcd.count() {
         Some("no majority of the control-plane nodes is left, so no pod is marked or replaced")
-    } else if servers.peek().is_some() && !servers.any(|id| is_left(&id)) {
+    } else if servers.peek().is_some() && !servers.any(|id| survives(&id)) {
         Some("no API server is left, so no pod is marked or replaced")
     } else {
         None

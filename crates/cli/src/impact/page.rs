@@ -1,7 +1,7 @@
 //! The text output: one entry for each cause that the user can change.
 
 use super::Scope;
-use super::report::{Cause, Finding, Reach, Report};
+use super::report::{BlastRadius, Cause, Finding, Report};
 use crate::text::{Page, Tone, as_u64, count};
 
 /// Entries that the text shows; `-o json` has all findings.
@@ -49,8 +49,11 @@ pub(super) fn of(report: &Report, scope: &Scope) -> Page {
         let text = format!("{}{example}", requests.outages);
         page.row(&label, &text, Tone::Plain);
     }
-    let shown = report.assumptions.iter().filter(|it| it.is_shown);
-    let mut sentences = Vec::from_iter(shown.map(|it| it.text.as_str()));
+    let shown = report
+        .assumptions
+        .iter()
+        .filter(|assumption| assumption.is_shown);
+    let mut sentences = Vec::from_iter(shown.map(|assumption| assumption.text.as_str()));
     if sentences.len() < report.assumptions.len() {
         sentences.push("--assumptions lists the rest.");
     }
@@ -59,7 +62,7 @@ pub(super) fn of(report: &Report, scope: &Scope) -> Page {
     page
 }
 
-/// Returns the entries, and the number of groups that found no room.
+/// Returns the entries, and the number of groups that did not fit.
 fn entries(findings: &[Finding]) -> (Vec<Entry<'_>>, usize) {
     let (mut entries, mut left_out) = (Vec::<Entry>::new(), 0);
     let groups = findings.chunk_by(|one, next| one.group == next.group);
@@ -85,20 +88,20 @@ fn entries(findings: &[Finding]) -> (Vec<Entry<'_>>, usize) {
 }
 
 fn affected(main: &Finding, others: &[Finding]) -> Vec<String> {
-    let mut affected = Vec::from_iter(match main.reach {
-        Reach::Dns => Some("cluster DNS".to_owned()),
-        Reach::OutsideTraffic => Some("traffic from outside the cluster".to_owned()),
+    let mut affected = Vec::from_iter(match main.blast_radius {
+        BlastRadius::Dns => Some("cluster DNS".to_owned()),
+        BlastRadius::OutsideTraffic => Some("traffic from outside the cluster".to_owned()),
         _ => None,
     });
-    // A workload's own Lease is no news.
+    // A workload's own Lease adds no information.
     let others = others
         .iter()
         .filter(|finding| finding.change.is_some() && finding.reason != Cause::LeaderLease);
     let (webhooks, workloads): (Vec<_>, Vec<_>) =
         others.partition(|finding| finding.reason == Cause::Webhook);
     if let Some(first) = webhooks.first() {
-        let blocked = match first.reach {
-            Reach::Pods => "the replacement of pods",
+        let blocked = match first.blast_radius {
+            BlastRadius::Pods => "the replacement of pods",
             _ => "the API requests that match",
         };
         let webhooks = count(as_u64(webhooks.len()), "fail-closed webhook");
@@ -138,18 +141,18 @@ impl Entry<'_> {
             let text = format!("if the cloud deletes the Node. {outages}");
             page.row("Or", &text, tone);
         }
-        names(page, "Affects", &self.affected);
+        show_names(page, "Affects", &self.affected);
         page.row("Cause", &main.cause, Tone::Plain);
         page.row("Change", main.change.unwrap_or_default(), Tone::Plain);
         if let Some(command) = &main.command {
             page.command(command);
         }
-        names(page, "Likewise", &self.alike);
+        show_names(page, "Likewise", &self.alike);
     }
 }
 
 /// Adds one name per line.
-fn names(page: &mut Page, mut label: &str, names: &[String]) {
+fn show_names(page: &mut Page, mut label: &str, names: &[String]) {
     for name in names.iter().take(NAMES_MAX) {
         page.row(std::mem::take(&mut label), name, Tone::Plain);
     }

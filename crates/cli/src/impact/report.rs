@@ -24,7 +24,7 @@ pub(super) struct Report {
     pub(super) assumptions: Vec<Assumption>,
 }
 
-/// What the estimates rest on.
+/// An assumption behind the estimates.
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
 pub(super) struct Assumption {
@@ -56,7 +56,7 @@ pub(super) struct Finding {
     /// Whether other replicas or connections keep working.
     pub(super) partial: bool,
     #[serde(skip)]
-    pub(super) reach: Reach,
+    pub(super) blast_radius: BlastRadius,
     #[serde(flatten)]
     pub(super) outages: Compared<Outage>,
     /// The outages if the cloud deletes the Node, where they differ.
@@ -98,7 +98,7 @@ pub(super) enum Outage {
 
 /// What a finding takes down, from least to most.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Reach {
+pub(super) enum BlastRadius {
     /// Some replicas or connections.
     Part,
     Workload,
@@ -185,15 +185,20 @@ impl Ranking {
         for group in &mut groups {
             group.sort_by_key(|finding| {
                 let is_main = finding.workload == finding.group;
-                Reverse((finding.change.is_some(), is_main, finding.reach))
+                Reverse((finding.change.is_some(), is_main, finding.blast_radius))
             });
         }
         groups.sort_by_cached_key(|group| {
             let (main, members) = (&group[0], group.iter());
-            let reach = members.clone().map(|finding| finding.reach).max();
+            let blast_radius = members.clone().map(|finding| finding.blast_radius).max();
             let blocked = members.filter(|finding| finding.reason == Cause::BlockedByWebhook);
             let is_listed = main.change.is_some();
-            let rank = (is_listed, reach, blocked.count(), main.outages.severity());
+            let rank = (
+                is_listed,
+                blast_radius,
+                blocked.count(),
+                main.outages.severity(),
+            );
             (Reverse(rank), main.reason)
         });
         Report {
@@ -278,7 +283,7 @@ impl fmt::Display for Outage {
     }
 }
 
-impl Reach {
+impl BlastRadius {
     pub(super) const fn is_partial(self) -> bool {
         matches!(self, Self::Part | Self::Services)
     }

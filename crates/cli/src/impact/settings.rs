@@ -151,11 +151,15 @@ impl Settings {
         let swimlet = self.swimlet.as_ref();
         let mut nodes = lost.iter().map(|id| &snapshot.nodes[*id]);
         let observes = nodes.clone().any(|node| self.only_observes(node));
-        let is_inactive = swimlet.is_some_and(|it| matches!(it.state, State::Inactive));
-        let is_unaskable = nodes.any(|node| swimlet.is_some_and(|it| it.is_unaskable(node)));
+        let is_inactive = swimlet.is_some_and(|swimlet| matches!(swimlet.state, State::Inactive));
+        let lacks_heartbeat_requests =
+            nodes.any(|node| swimlet.is_some_and(|swimlet| swimlet.lacks_heartbeat_requests(node)));
         // Until swimlet enforces, no heartbeat request may have met the webhooks.
-        let may_be_unaskable = is_unaskable || (observes && !snapshot.webhooks.is_empty());
-        let is_delayed = lost.iter().any(|id| snapshot.tenants[*id].is_delayed);
+        let may_lack_heartbeat_requests =
+            lacks_heartbeat_requests || (observes && !snapshot.webhooks.is_empty());
+        let is_delayed = lost
+            .iter()
+            .any(|id| snapshot.node_workloads[*id].is_delayed);
         let loses_server = snapshot.control_plane.iter().any(|id| lost.contains(id));
         let grace = match (self.grace, self.grace_s()) {
             (Some(_), seconds) => format!("Kubernetes' grace period is {seconds} s."),
@@ -163,7 +167,10 @@ impl Settings {
                 format!("Kubernetes' grace period is not visible, so {seconds} s is assumed.")
             }
         };
-        let delayed = snapshot.tenants.iter().filter(|tenants| tenants.is_delayed);
+        let delayed = snapshot
+            .node_workloads
+            .iter()
+            .filter(|node_workloads| node_workloads.is_delayed);
         let delayed = Some(as_u64(delayed.count())).filter(|nodes| *nodes > 0);
         let delayed = delayed.map(|nodes| {
             format!(
@@ -181,7 +188,7 @@ impl Settings {
         let all = [
             (self.describe_state(), observes || is_inactive),
             (delayed, is_delayed),
-            (requests, may_be_unaskable),
+            (requests, may_lack_heartbeat_requests),
             (Some(grace), self.grace.is_none()),
             (self.describe_proxy(snapshot), loses_server),
             (Some(unclosed.to_owned()), snapshot.has_cilium),
@@ -214,17 +221,17 @@ impl Settings {
 
 impl Installation {
     /// Whether the node's kubelet can be asked for a heartbeat in enforce mode.
-    pub(super) fn can_ask(&self, node: &Node) -> bool {
+    pub(super) fn can_request_heartbeat(&self, node: &Node) -> bool {
         self.requests_work && !node.has_old_kubelet()
     }
 
-    fn is_unaskable(&self, node: &Node) -> bool {
-        self.monitored.contains(&node.metadata.name) && !self.can_ask(node)
+    fn lacks_heartbeat_requests(&self, node: &Node) -> bool {
+        self.monitored.contains(&node.metadata.name) && !self.can_request_heartbeat(node)
     }
 
     fn describe_requests(&self, nodes: &[Node]) -> String {
-        let is_unaskable = |node: &&Node| self.is_unaskable(node);
-        let premise = match as_u64(nodes.iter().filter(is_unaskable).count()) {
+        let lacks_heartbeat_requests = |node: &&Node| self.lacks_heartbeat_requests(node);
+        let premise = match as_u64(nodes.iter().filter(lacks_heartbeat_requests).count()) {
             0 => "Webhooks are assumed to admit heartbeat requests".to_owned(),
             nodes => format!("On {}, the kubelet cannot be asked", count(nodes, "node")),
         };
@@ -237,7 +244,7 @@ impl Installation {
             return Ok(Self::absent(nodes));
         }
         let pods = discovery.aggregators.iter();
-        let Some(status) = discovery.best() else {
+        let Some(status) = discovery.best_status() else {
             let errors =
                 pods.filter_map(|pod| Some(format!("{}: {}", pod.pod, pod.error.as_ref()?)));
             return Err(Vec::from_iter(discovery.errors.iter().cloned().chain(errors)).join("; "));

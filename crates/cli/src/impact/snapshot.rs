@@ -19,7 +19,7 @@ use super::workload::{Controller, NodeId, Owner, Replica, Service, Step, Volume,
 use crate::cluster::Cluster;
 use crate::fencing::Unreadable;
 use crate::objects::{Labels, Metadata, Node, Object, Pod};
-use crate::pages;
+use crate::pagination;
 use crate::webhooks::{self, sees, selects};
 
 /// The time limit of one list. By then its continue token has expired.
@@ -34,7 +34,7 @@ pub(super) struct Snapshot {
     pub(super) nodes: Vec<Node>,
     pub(super) control_plane: Vec<NodeId>,
     /// What each node runs.
-    pub(super) tenants: Vec<Tenants>,
+    pub(super) node_workloads: Vec<NodeWorkloads>,
     /// The Ready pods by [`Workload::id`].
     pub(super) replicas: HashMap<String, Vec<Rc<Replica>>>,
     pub(super) webhooks: Vec<Webhook>,
@@ -51,7 +51,7 @@ pub(super) struct Snapshot {
 }
 
 #[derive(Default)]
-pub(super) struct Tenants {
+pub(super) struct NodeWorkloads {
     pub(super) replicas: Vec<Rc<Replica>>,
     pub(super) leases: Vec<Lease>,
     /// Whether one of its pods stays Ready until the Node is marked.
@@ -110,7 +110,7 @@ impl Snapshot {
                 this.control_plane.push(this.nodes.len());
             }
             this.nodes.push(node);
-            this.tenants.push(Tenants::default());
+            this.node_workloads.push(NodeWorkloads::default());
         };
         snapshot
             .read(cluster, "/api/v1/nodes", "everything", add)
@@ -120,7 +120,7 @@ impl Snapshot {
 
     /// Returns when a standby takes over a Lease; 0 if its holder is on none of the `lost` nodes.
     pub(super) fn election_s(&self, lost: &BTreeSet<NodeId>, name: &str) -> u64 {
-        let mut leases = lost.iter().flat_map(|id| &self.tenants[*id].leases);
+        let mut leases = lost.iter().flat_map(|id| &self.node_workloads[*id].leases);
         let lease = leases.find(|lease| lease.name == name);
         lease.map_or(0, |lease| lease.duration_s)
     }
@@ -141,15 +141,15 @@ impl Snapshot {
             this.has_cilium |= pod.metadata.label("k8s-app") == "cilium";
             if let Some(node) = nodes.get(&pod.spec.node_name).filter(|_| pod.is_ready()) {
                 let (labels, annotations) = (&pod.metadata.labels, &pod.metadata.annotations);
-                let tenants = &mut this.tenants[*node];
-                tenants.has_waiting_pod |= waiting.waits(labels, annotations);
-                tenants.is_delayed |= waiting.delays_node(labels, annotations);
+                let node_workloads = &mut this.node_workloads[*node];
+                node_workloads.has_waiting_pod |= waiting.waits(labels, annotations);
+                node_workloads.is_delayed |= waiting.delays_node(labels, annotations);
                 this.add_pod(pod, *node);
             }
         };
         if !self.read(cluster, "/api/v1/pods", "workloads", add).await {
             // In a part of the list, any pod may look like its workload's only one.
-            self.tenants.fill_with(Tenants::default);
+            self.node_workloads.fill_with(NodeWorkloads::default);
             self.webhooks.clear();
         }
         self.read_jobs(cluster).await;
@@ -172,7 +172,8 @@ impl Snapshot {
             .with_style(style)
             .with_message(resource);
         let visit = |object| add(self, object);
-        let Err(fault) = pages::each_within(cluster, path, None, LIST_TIMEOUT, &bar, visit).await
+        let Err(fault) =
+            pagination::for_each_within(cluster, path, None, LIST_TIMEOUT, &bar, visit).await
         else {
             return true;
         };
@@ -187,10 +188,10 @@ impl Snapshot {
             self.not_checked.push(format!("webhooks: {why}"));
             Vec::new()
         });
-        let closed = all
+        let failing_closed = all
             .into_iter()
             .filter(|webhook| webhook.failure_policy.as_deref() != Some("Ignore"));
-        self.webhooks.extend(closed.map(Webhook::new));
+        self.webhooks.extend(failing_closed.map(Webhook::new));
         let add = |this: &mut Self, Object::<NamespaceSpec> { metadata, .. }| {
             this.namespaces.insert(metadata.name, metadata.labels);
         };
@@ -311,14 +312,14 @@ impl Snapshot {
         {
             self.webhooks[*index].backends.push(Rc::clone(&replica));
         }
-        self.tenants[node].replicas.push(Rc::clone(&replica));
+        self.node_workloads[node].replicas.push(Rc::clone(&replica));
         self.replicas.entry(id).or_default().push(replica);
     }
 
     /// Returns the webhooks that see a step of the pod's replacement.
     fn webhooks_of(&self, pod: &Metadata) -> Vec<(usize, Step)> {
         let namespace = self.namespaces.get(&pod.namespace);
-        let mut found = Vec::new();
+        let mut matching = Vec::new();
         for (
             index,
             Webhook {
@@ -330,14 +331,17 @@ impl Snapshot {
                 && namespace.is_none_or(|labels| selects(spec.namespace_selector.as_ref(), labels))
                 && selects(spec.object_selector.as_ref(), &pod.labels)
             {
-                found.extend(pod_steps.iter().map(|step| (index, *step)));
+                matching.extend(pod_steps.iter().map(|step| (index, *step)));
             }
         }
-        found
+        matching
     }
 
     async fn read_jobs(&mut self, cluster: &Cluster) {
-        let mut replicas = self.tenants.iter().flat_map(|tenants| &tenants.replicas);
+        let mut replicas = self
+            .node_workloads
+            .iter()
+            .flat_map(|node_workloads| &node_workloads.replicas);
         if !replicas.any(|replica| replica.workload.controller == Controller::Job) {
             return;
         }
@@ -357,9 +361,9 @@ impl Snapshot {
             hosts.entry(short.to_owned()).or_insert(id);
         }
         let mut pods = Vec::from_iter(
-            self.tenants
+            self.node_workloads
                 .iter()
-                .flat_map(|tenants| &tenants.replicas)
+                .flat_map(|node_workloads| &node_workloads.replicas)
                 .cloned(),
         );
         pods.sort_by(|a, b| a.name.cmp(&b.name));
@@ -375,7 +379,8 @@ impl Snapshot {
             }
             if namespace == "kube-node-lease" {
                 if let Some(node) = hosts.get(&name) {
-                    this.tenants[*node].has_default_lease = duration_s <= DEFAULT_NODE_LEASE_S;
+                    this.node_workloads[*node].has_default_lease =
+                        duration_s <= DEFAULT_NODE_LEASE_S;
                 }
                 return;
             }
@@ -392,7 +397,7 @@ impl Snapshot {
             let mut ends = identity.rmatch_indices(['_', '-']);
             if let Some((node, holder)) = ends.find_map(|(end, _)| find(&identity[..end])) {
                 let (name, duration_s) = (format!("{namespace}/{name}"), duration_s.unsigned_abs());
-                this.tenants[node].leases.push(Lease {
+                this.node_workloads[node].leases.push(Lease {
                     name,
                     duration_s,
                     holder,

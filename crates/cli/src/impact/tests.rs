@@ -2,8 +2,8 @@
 
 mod control_plane;
 mod controllers;
+mod heartbeat_requests;
 mod text;
-mod unaskable;
 
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -48,9 +48,9 @@ fn pod(kind: &str, app: &str, node: &str) -> Value {
 
 /// The responses of a cluster, by the last segment of their path. A number is an error code.
 #[derive(Clone)]
-struct World(Value);
+struct MockCluster(Value);
 
-impl World {
+impl MockCluster {
     /// swimlet enforces in three zones. `web` and `db` each have one pod, on `a1`.
     fn new() -> Self {
         let node = |name: &str| json!({ "metadata": { "name": name, "labels": { ZONE_LABEL: name[..1] } }, "status": ready() });
@@ -68,15 +68,15 @@ impl World {
 
     /// Returns a copy with `value` at a path such as `pods.0.spec`. The step `+` appends to a list.
     fn with(&self, path: &str, value: impl Serialize) -> Self {
-        let mut world = self.clone();
+        let mut mock = self.clone();
         *path
             .split('.')
-            .fold(&mut world.0, |at, step| match step.parse::<usize>() {
+            .fold(&mut mock.0, |at, step| match step.parse::<usize>() {
                 Ok(index) => &mut at[index],
                 Err(_) if step == "+" => at.as_array_mut().unwrap().push_mut(Value::Null),
                 Err(_) => &mut at[step],
             }) = json!(value);
-        world
+        mock
     }
 
     fn fenced(&self) -> Self {
@@ -124,7 +124,7 @@ impl World {
     }
 
     fn cluster(&self) -> Cluster {
-        let world = self.0.clone();
+        let mock = self.0.clone();
         server::cluster(move |request, _| {
             let key = match request.uri.path() {
                 "/api/v1/namespaces/swimlet-system/pods" => "aggregators",
@@ -134,11 +134,11 @@ impl World {
             };
             let stores_nothing = matches!(key, "token" | "selfsubjectaccessreviews");
             assert!(request.method == "GET" || stores_nothing, "{request:?}");
-            let mut response = match &world[key] {
+            let mut response = match &mock[key] {
                 Value::Number(code) => server::refusal(code.as_u64().unwrap() as u16, "no"),
                 object @ Value::Object(_) => server::ok(object),
-                list => server::page(request, list.as_array().map_or(0, Vec::len), |it| {
-                    list[it].to_string()
+                list => server::page(request, list.as_array().map_or(0, Vec::len), |index| {
+                    list[index].to_string()
                 }),
             };
             response.headers_mut().insert(v1::VERSION_HEADER, 1.into());
@@ -152,7 +152,9 @@ impl World {
 
     async fn find(&self, scope: Scope, workload: &str) -> Option<Finding> {
         let findings = self.report(scope).await.unwrap().findings;
-        findings.into_iter().find(|it| it.workload == workload)
+        findings
+            .into_iter()
+            .find(|finding| finding.workload == workload)
     }
 
     /// The workload's outages if `a1` fails.
@@ -181,7 +183,7 @@ impl World {
 
 #[tokio::test]
 async fn only_a_ready_replica_elsewhere_keeps_a_deployment_up() {
-    let spread = World::new().with("pods.+", pod("ReplicaSet", "web", "a2"));
+    let spread = MockCluster::new().with("pods.+", pod("ReplicaSet", "web", "a2"));
     assert_eq!(spread.outages(WEB).await, None);
     let zone = spread.find(Scope::Zone("a".into()), WEB).await.unwrap();
     assert_eq!(
@@ -241,7 +243,7 @@ async fn the_estimate_follows_the_settings_and_the_pod() {
         ),
     ] {
         assert_eq!(
-            World::new().with(path, value).swimlet(WEB).await,
+            MockCluster::new().with(path, value).swimlet(WEB).await,
             expected,
             "{path}"
         );
@@ -258,13 +260,13 @@ async fn a_split_control_plane_needs_most_etcd_members_and_one_api_server() {
         ("control-plane control-plane etcd", true),
         ("master control-plane control-plane", true),
     ] {
-        let mut world = World::new();
+        let mut mock = MockCluster::new();
         for (index, role) in roles.split(' ').enumerate() {
             let labels = json!({ format!("node-role.kubernetes.io/{role}"): "true" });
-            world = world.with(&format!("nodes.{index}.metadata.labels"), labels);
+            mock = mock.with(&format!("nodes.{index}.metadata.labels"), labels);
         }
         assert_eq!(
-            world.outages("Control plane").await.is_none(),
+            mock.outages("Control plane").await.is_none(),
             survives,
             "{roles}"
         );
@@ -274,11 +276,11 @@ async fn a_split_control_plane_needs_most_etcd_members_and_one_api_server() {
 #[tokio::test]
 async fn a_stateful_pod_and_a_published_endpoint_need_a_fence_that_works() {
     let service = json!({ "selector": { "app": "db" }, "publishNotReadyAddresses": true });
-    let world = World::new()
+    let mock = MockCluster::new()
         .fenced()
         .with("services", [object("db", service)]);
-    assert_eq!(world.outages(DB).await, Some([UntilOperatorActs, Timed(8)]));
-    assert_eq!(world.swimlet("Service ns/db").await, Timed(5));
+    assert_eq!(mock.outages(DB).await, Some([UntilOperatorActs, Timed(8)]));
+    assert_eq!(mock.swimlet("Service ns/db").await, Timed(5));
     let problem = json!([{ "node": "a1", "method": "bmc", "reason": "Suspended", "message": "" }]);
     for (path, value) in [
         ("nodelivenesspolicies.0.spec.fencing.mode", json!("Observe")),
@@ -297,19 +299,19 @@ async fn a_stateful_pod_and_a_published_endpoint_need_a_fence_that_works() {
     ] {
         for workload in [DB, "Service ns/db"] {
             assert_eq!(
-                world.with(path, &value).swimlet(workload).await,
+                mock.with(path, &value).swimlet(workload).await,
                 UntilOperatorActs,
                 "{path}"
             );
         }
     }
-    let zone = world.find(Scope::Zone("a".into()), DB).await.unwrap();
+    let zone = mock.find(Scope::Zone("a".into()), DB).await.unwrap();
     assert!(zone.cause.ends_with("maxFenced"), "{zone:?}");
 }
 
 #[tokio::test]
-async fn a_volume_holds_its_pod_if_it_is_attached_or_local() {
-    let world = World::new().with(
+async fn an_attached_or_local_volume_delays_its_pods_replacement() {
+    let mock = MockCluster::new().with(
         "csidrivers",
         [object("nfs", json!({ "attachRequired": false }))],
     );
@@ -320,15 +322,15 @@ async fn a_volume_holds_its_pod_if_it_is_attached_or_local() {
         ("ReadWriteOnce", "nfs", Timed(311)),
         ("ReadWriteOncePod", "nfs", UntilOperatorActs),
     ] {
-        let world = world.with_volume(json!({ "accessModes": [mode], "csi": { "driver": driver },
+        let mock = mock.with_volume(json!({ "accessModes": [mode], "csi": { "driver": driver },
             "nodeAffinity": { "required": { "nodeSelectorTerms": [{ "matchExpressions": [in_zone] }] } } }));
-        assert_eq!(world.swimlet(WEB).await, expected, "{mode} {driver}");
-        let zone = world.find(Scope::Zone("a".into()), WEB).await.unwrap();
+        assert_eq!(mock.swimlet(WEB).await, expected, "{mode} {driver}");
+        let zone = mock.find(Scope::Zone("a".into()), WEB).await.unwrap();
         assert_eq!(
             (zone.reason, zone.outages.swimlet),
             (Cause::LocalVolume, UntilNodeReturns)
         );
-        let spread = world.with("pods.+", pod("ReplicaSet", "web", "b1"));
+        let spread = mock.with("pods.+", pod("ReplicaSet", "web", "b1"));
         let one = spread.find(Scope::Zone("a".into()), WEB).await.unwrap();
         assert_eq!((one.reason, one.partial), (Cause::LocalVolume, true));
     }
@@ -337,25 +339,25 @@ async fn a_volume_holds_its_pod_if_it_is_attached_or_local() {
 #[tokio::test]
 async fn a_fail_closed_webhook_blocks_replacements_and_taints() {
     let field = |name| format!("mutatingwebhookconfigurations.0.webhooks.0.{name}");
-    let world = World::new()
+    let mock = MockCluster::new()
         .with_webhook("CREATE", "pods")
         .with("pods.0.spec.tolerations.0.tolerationSeconds", 60);
-    assert_eq!(world.swimlet(HOOK).await, Timed(311));
-    assert_eq!(world.swimlet(WEB).await, Timed(71 + 327));
+    assert_eq!(mock.swimlet(HOOK).await, Timed(311));
+    assert_eq!(mock.swimlet(WEB).await, Timed(71 + 327));
     for harmless in [
-        world.with(&field("failurePolicy"), "Ignore"),
-        world.with(&field("namespaceSelector.matchLabels.checked"), "yes"),
-        world.with("pods.+", pod("ReplicaSet", "hook", "b1")),
+        mock.with(&field("failurePolicy"), "Ignore"),
+        mock.with(&field("namespaceSelector.matchLabels.checked"), "yes"),
+        mock.with("pods.+", pod("ReplicaSet", "hook", "b1")),
     ] {
         assert_eq!(harmless.swimlet(WEB).await, Timed(71));
     }
     for resource in ["pods", "nodes"] {
-        let world = world.fenced().with(&field("objectSelector"), json!({}));
-        let world = world.with(&field("rules.0.resources"), [resource]);
-        let world = world.with(&field("rules.0.operations"), ["*"]);
+        let mock = mock.fenced().with(&field("objectSelector"), json!({}));
+        let mock = mock.with(&field("rules.0.resources"), [resource]);
+        let mock = mock.with(&field("rules.0.operations"), ["*"]);
         for workload in [HOOK, WEB, DB] {
             assert_eq!(
-                world.swimlet(workload).await,
+                mock.swimlet(workload).await,
                 UntilOperatorActs,
                 "{resource}"
             );
@@ -366,37 +368,37 @@ async fn a_fail_closed_webhook_blocks_replacements_and_taints() {
 #[tokio::test]
 async fn a_refused_eviction_is_never_repeated_but_a_fence_is() {
     for (operation, resource, fenced) in [("DELETE", "pods", 8), ("UPDATE", "pods/status", 11)] {
-        let world = World::new().with_webhook(operation, resource);
+        let mock = MockCluster::new().with_webhook(operation, resource);
         let toleration = "pods.0.spec.tolerations.0.tolerationSeconds";
-        let early = world.with(toleration, 60);
+        let early = mock.with(toleration, 60);
         assert_eq!(early.outages(WEB).await, Some([UntilOperatorActs; 2]));
         let found = early.find(Scope::AnyNode, WEB).await.unwrap();
         assert_eq!(found.group, "Deployment ns/hook");
         assert!(found.cause.ends_with("only five times"), "{found:?}");
         assert_eq!(early.fenced().swimlet(WEB).await, Timed(fenced));
-        assert_eq!(world.with(toleration, 400).swimlet(WEB).await, Timed(411));
+        assert_eq!(mock.with(toleration, 400).swimlet(WEB).await, Timed(411));
     }
 }
 
 #[tokio::test]
 async fn a_node_in_a_cloud_has_a_second_outcome() {
-    let deleted = async |world: World, provider: &str, workload: &str| {
-        let world = world.with("nodes.0.spec.providerID", provider);
-        let found = world.find(Scope::AnyNode, workload).await.unwrap();
+    let deleted = async |mock: MockCluster, provider: &str, workload: &str| {
+        let mock = mock.with("nodes.0.spec.providerID", provider);
+        let found = mock.find(Scope::AnyNode, workload).await.unwrap();
         assert_eq!(found.outages.kubernetes, UntilOperatorActs);
         let outages = found.node_deleted?;
         Some([outages.kubernetes, outages.swimlet])
     };
     let aws = "aws:///eu-west-1a/i-0abc";
-    let both = deleted(World::new(), aws, DB).await;
+    let both = deleted(MockCluster::new(), aws, DB).await;
     assert_eq!(both, Some([Timed(138), Timed(93)]));
     for provider in ["", "k3s://a1", "kind://docker/kind/a1"] {
-        assert_eq!(deleted(World::new(), provider, DB).await, None);
+        assert_eq!(deleted(MockCluster::new(), provider, DB).await, None);
     }
     let disk = json!({ "accessModes": ["ReadWriteOnce"], "csi": { "driver": "disk" } });
-    let attached = deleted(World::new().with_volume(disk), aws, WEB).await;
+    let attached = deleted(MockCluster::new().with_volume(disk), aws, WEB).await;
     assert_eq!(attached, Some([Timed(506), Timed(461)]));
-    let text = World::new().with("nodes.0.spec.providerID", aws);
+    let text = MockCluster::new().with("nodes.0.spec.providerID", aws);
     let text = text.text().await;
     let rows = "with swimlet: until an operator acts Or if the cloud deletes the Node. Kubernetes \
                 alone: 138 s; with swimlet: 93 s";
@@ -405,16 +407,16 @@ async fn a_node_in_a_cloud_has_a_second_outcome() {
 
 #[tokio::test]
 async fn enforce_mode_is_estimated_until_swimlet_enforces() {
-    let enforced = async |world: &World| {
-        let found = world.find(Scope::AnyNode, WEB).await.unwrap();
+    let enforced = async |mock: &MockCluster| {
+        let found = mock.find(Scope::AnyNode, WEB).await.unwrap();
         found.outages.enforced
     };
-    assert_eq!(enforced(&World::new()).await, None);
-    let absent = World::new().with("aggregators", json!([]));
-    for world in [&absent, &World::new().with("status.mode", "observe")] {
-        assert_eq!(enforced(world).await, Some(Timed(311)));
+    assert_eq!(enforced(&MockCluster::new()).await, None);
+    let absent = MockCluster::new().with("aggregators", json!([]));
+    for mock in [&absent, &MockCluster::new().with("status.mode", "observe")] {
+        assert_eq!(enforced(mock).await, Some(Timed(311)));
         let row = "Kubernetes alone: 356 s; with swimlet in enforce mode: 311 s";
-        assert!(world.text().await.contains(row));
+        assert!(mock.text().await.contains(row));
     }
     assert!(absent.text().await.contains("swimlet is not installed"));
     let windows = json!({ "kubernetes.io/os": "windows" });
@@ -425,19 +427,19 @@ async fn enforce_mode_is_estimated_until_swimlet_enforces() {
 #[tokio::test]
 async fn a_database_pod_delays_its_node_unless_there_is_proof() {
     let role = json!({ "cnpg.io/podRole": "instance" });
-    let released = World::new().with("pods.1.metadata.labels", role);
+    let released = MockCluster::new().with("pods.1.metadata.labels", role);
     let setting = "status.settings.wait-for-node-selectors.value";
-    let world = released.with(setting, "cnpg.io/podRole=instance");
-    assert_eq!(world.swimlet(WEB).await, Timed(346));
-    assert_eq!(world.new_requests("a1").await[1], Timed(40));
-    assert!(world.text().await.contains("On 1 node, a database's pod"));
+    let mock = released.with(setting, "cnpg.io/podRole=instance");
+    assert_eq!(mock.swimlet(WEB).await, Timed(346));
+    assert_eq!(mock.new_requests("a1").await[1], Timed(40));
+    assert!(mock.text().await.contains("On 1 node, a database's pod"));
     let absent = released.with("aggregators", json!([]));
     let found = absent.find(Scope::AnyNode, WEB).await.unwrap();
     assert_eq!(found.outages.enforced, Some(Timed(346)));
 
     let exempt = json!({ "swimlet.dev/wait-for-node": "false" });
-    let exempt = world.with("pods.1.metadata.annotations", exempt);
-    for prompt in [&released, &exempt, &world.fenced()] {
+    let exempt = mock.with("pods.1.metadata.annotations", exempt);
+    for prompt in [&released, &exempt, &mock.fenced()] {
         assert_eq!(prompt.new_requests("a1").await[1], Timed(5));
     }
     let delay = "status.settings.node-mark-delay.value";
@@ -453,48 +455,48 @@ async fn a_lease_lasts_its_duration_after_a_candidate_runs() {
     let now = format!("{:.6}", jiff::Timestamp::now());
     let spec =
         json!({ "holderIdentity": "web-a1_0b-7c", "leaseDurationSeconds": 60, "renewTime": now });
-    let world = World::new().with("leases", [object("web", spec)]);
-    assert_eq!(world.swimlet("Lease ns/web").await, Timed(371));
-    let standby = world.with("pods.+", pod("ReplicaSet", "web", "b1"));
+    let mock = MockCluster::new().with("leases", [object("web", spec)]);
+    assert_eq!(mock.swimlet("Lease ns/web").await, Timed(371));
+    let standby = mock.with("pods.+", pod("ReplicaSet", "web", "b1"));
     assert_eq!(standby.swimlet("Lease ns/web").await, Timed(60));
     let short = standby.with("leases.0.spec.leaseDurationSeconds", 15);
     let short = short.find(Scope::AnyNode, "Lease ns/web").await.unwrap();
     assert_eq!((short.partial, short.change), (true, None));
-    let abandoned = world.with("leases.0.spec.renewTime", "2020-01-01T00:00:00.000000Z");
+    let abandoned = mock.with("leases.0.spec.renewTime", "2020-01-01T00:00:00.000000Z");
     assert_eq!(abandoned.outages("Lease ns/web").await, None);
 
     let manager = json!({ "namespace": "kube-system", "name": "kube-controller-manager" });
-    let world = world
+    let mock = mock
         .with("leases.0.metadata", manager)
         .with("leases.0.spec.holderIdentity", "a1_0b-7c");
-    assert_eq!(world.outages(WEB).await, Some([Timed(416), Timed(366)]));
+    assert_eq!(mock.outages(WEB).await, Some([Timed(416), Timed(366)]));
 }
 
 #[tokio::test]
 async fn open_connections_end_only_if_both_swimlet_and_its_cleaner_enforce() {
-    assert_eq!(World::new().swimlet("Open connections").await, Timed(1_020));
+    assert_eq!(
+        MockCluster::new().swimlet("Open connections").await,
+        Timed(1_020)
+    );
     for (swimlet, cleaner, seconds) in [
         ("enforce", "enforce", 7),
         ("enforce", "observe", 1_020),
         ("observe", "enforce", 1_020),
     ] {
-        let world = World::new()
+        let mock = MockCluster::new()
             .with_cleaner(cleaner)
             .with("status.mode", swimlet);
-        assert_eq!(world.swimlet("Open connections").await, Timed(seconds));
+        assert_eq!(mock.swimlet("Open connections").await, Timed(seconds));
         let role = json!({ "node-role.kubernetes.io/control-plane": "" });
-        let world = world.with("nodes.4.metadata.labels", role);
-        let worst = world
-            .find(Scope::AnyNode, "Open connections")
-            .await
-            .unwrap();
+        let mock = mock.with("nodes.4.metadata.labels", role);
+        let worst = mock.find(Scope::AnyNode, "Open connections").await.unwrap();
         assert_eq!(worst.outages.swimlet, Timed(seconds));
     }
 }
 
 #[tokio::test]
 async fn no_time_is_promised_where_the_cleaner_cannot_work() {
-    let world = World::new().with_cleaner("enforce");
+    let mock = MockCluster::new().with_cleaner("enforce");
     let outside = json!(v1::connections::SERVICES_OUTSIDE_CONNTRACK);
     for (field, value, words) in [
         (
@@ -506,25 +508,25 @@ async fn no_time_is_promised_where_the_cleaner_cannot_work() {
         ("enforces", json!(false), "some nodes have no"),
         ("node", json!("gone"), "some nodes have no"),
     ] {
-        let world = world.with(&format!("connections.cleaners.3.{field}"), value);
-        assert_eq!(world.swimlet("Open connections").await, Timed(1_020));
-        let text = world.text().await;
+        let mock = mock.with(&format!("connections.cleaners.3.{field}"), value);
+        assert_eq!(mock.swimlet("Open connections").await, Timed(1_020));
+        let text = mock.text().await;
         assert!(text.contains(words), "{text}");
     }
 }
 
 #[tokio::test]
 async fn what_cannot_be_read_is_not_checked() {
-    let world = World::new().fenced().with_volume(json!({}));
-    let world = world.with_cleaner("enforce");
+    let mock = MockCluster::new().fenced().with_volume(json!({}));
+    let mock = mock.with_cleaner("enforce");
     assert_eq!(
-        world.report(Scope::AnyNode).await.unwrap().not_checked,
+        mock.report(Scope::AnyNode).await.unwrap().not_checked,
         [""; 0]
     );
     let lists = "nodes pods services leases namespaces csidrivers validatingwebhookconfigurations";
     let inputs = "persistentvolumes aggregators token verdicts connections nodelivenesspolicies";
     for key in lists.split(' ').chain(inputs.split(' ')) {
-        let report = world.with(key, 403).report(Scope::AnyNode).await.unwrap();
+        let report = mock.with(key, 403).report(Scope::AnyNode).await.unwrap();
         assert_eq!(report.not_checked.len(), 1, "{key}");
         assert!(
             page::of(&report, &Scope::AnyNode)
@@ -533,20 +535,20 @@ async fn what_cannot_be_read_is_not_checked() {
         );
     }
     for key in inputs.split(' ') {
-        assert_eq!(world.with(key, 403).swimlet(WEB).await, NotChecked, "{key}");
+        assert_eq!(mock.with(key, 403).swimlet(WEB).await, NotChecked, "{key}");
     }
     let mut pods = vec![pod("ReplicaSet", "web", "a1"); 500];
     pods.push(json!("the second page is invalid"));
-    assert_eq!(world.with("pods", pods).outages(WEB).await, None);
+    assert_eq!(mock.with("pods", pods).outages(WEB).await, None);
 }
 
 #[tokio::test]
 async fn the_ranking_names_each_workload_once_with_whole_outages_first() {
-    let world = World::new()
+    let mock = MockCluster::new()
         .with("pods.+", pod("StatefulSet", "db", "b1"))
         .with("pods.+", pod("DaemonSet", "gpu", "b2"));
-    let report = world.report(Scope::AnyNode).await.unwrap();
-    let names = Vec::from_iter(report.findings.iter().map(|it| &it.workload));
+    let report = mock.report(Scope::AnyNode).await.unwrap();
+    let names = Vec::from_iter(report.findings.iter().map(|finding| &finding.workload));
     assert_eq!(names, [WEB, DB, "Open connections", "DaemonSet ns/gpu"]);
     let text = page::of(&report, &Scope::AnyNode).plain();
     let lines = "ns/web, if a1 fails\nDown         Kubernetes alone: 356 s; with swimlet: 311 s\n";
@@ -566,7 +568,7 @@ async fn no_command_loses_a_toleration_or_contains_shell_syntax() {
             json!({ "pod-template-hash": "5d8f", "app.kubernetes.io/managed-by": "an-operator" }),
         ),
     ] {
-        let report = World::new()
+        let report = MockCluster::new()
             .with(path, value)
             .report(Scope::AnyNode)
             .await
@@ -574,7 +576,7 @@ async fn no_command_loses_a_toleration_or_contains_shell_syntax() {
         let found = report
             .findings
             .iter()
-            .find(|it| it.reason == Cause::Toleration);
+            .find(|finding| finding.reason == Cause::Toleration);
         assert_eq!(found.unwrap().command, None);
     }
 }
@@ -585,7 +587,7 @@ async fn an_unknown_node_or_zone_is_an_error() {
         (Scope::Node("a".into()), "no Node \"a\""),
         (Scope::Zone("a1".into()), "no zone \"a1\""),
     ] {
-        let error = World::new().report(scope).await.unwrap_err();
+        let error = MockCluster::new().report(scope).await.unwrap_err();
         assert!(error.to_string().contains(words), "{error}");
     }
 }

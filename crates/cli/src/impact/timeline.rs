@@ -16,7 +16,7 @@ use super::settings::{Cleaner, Installation, Settings, State};
 use super::snapshot::Snapshot;
 use super::workload::NodeId;
 use crate::objects::{Metadata, Node};
-use crate::requests::{UNASKED_S, UNASKED_SLOW_LEASE_S};
+use crate::requests::{DETECTION_WITHOUT_REQUESTS_S, SLOW_LEASE_DETECTION_WITHOUT_REQUESTS_S};
 use crate::text::as_u64;
 
 // Measured times, from docs/detection-times.md and docs/benchmarks.md.
@@ -124,7 +124,7 @@ impl<'a> Crash<'a> {
 
     /// Returns the timeline of one of the failed nodes. Where nodes wait in a queue, it is the last.
     pub(super) fn timeline(&self, id: NodeId, detector: Detector) -> Timeline {
-        let (node, tenants) = (&self.snapshot.nodes[id], &self.snapshot.tenants[id]);
+        let (node, node_workloads) = (&self.snapshot.nodes[id], &self.snapshot.node_workloads[id]);
         let Some(swimlet) = &self.settings.swimlet else {
             return self.of_kubernetes(node, "fencing was not checked");
         };
@@ -132,14 +132,17 @@ impl<'a> Crash<'a> {
         let Some(detected_s) = self.detected_s(swimlet, &node.metadata, detector) else {
             return self.of_kubernetes(node, fence.err().unwrap_or(NOT_MARKED));
         };
-        let detected_s = match (swimlet.can_ask(node), tenants.has_default_lease) {
+        let detected_s = match (
+            swimlet.can_request_heartbeat(node),
+            node_workloads.has_default_lease,
+        ) {
             (true, _) => detected_s,
-            (false, true) => detected_s.max(UNASKED_S),
-            (false, false) => detected_s.max(UNASKED_SLOW_LEASE_S),
+            (false, true) => detected_s.max(DETECTION_WITHOUT_REQUESTS_S),
+            (false, false) => detected_s.max(SLOW_LEASE_DETECTION_WITHOUT_REQUESTS_S),
         };
         let policy = resolve(&swimlet.policies, &node.metadata.labels);
         let mut delay = policy.node_mark_delay(swimlet.node_mark_delay);
-        if tenants.is_delayed {
+        if node_workloads.is_delayed {
             delay = delay.max(WAITING_POD_DELAY);
         }
         let pods_marked_s = detected_s.min(self.unknown_s());
@@ -154,7 +157,7 @@ impl<'a> Crash<'a> {
             Ok(first_reading_s.max(fencer_s) + fence_s)
         });
         let marked_s = delayed_s.min(released_s.unwrap_or(u64::MAX));
-        let last_pod_s = if tenants.has_waiting_pod {
+        let last_pod_s = if node_workloads.has_waiting_pod {
             marked_s
         } else {
             pods_marked_s
@@ -225,8 +228,8 @@ impl<'a> Crash<'a> {
             Profile::Default => PERSISTENCE_DEFAULT,
             Profile::Cautious => PERSISTENCE_CAUTIOUS,
         };
-        let silent_s = (threshold + PROBE_PERIOD).as_millis().div_ceil(1_000);
-        let silent_s = u64::try_from(silent_s).unwrap_or(u64::MAX)
+        let threshold_s = (threshold + PROBE_PERIOD).as_millis().div_ceil(1_000);
+        let threshold_s = u64::try_from(threshold_s).unwrap_or(u64::MAX)
             + CONTROL_PLANE_STEP_S * u64::from(self.takes_control_plane_node);
         let confirmed_s = match (self.failed.len(), swimlet.monitored.len()) {
             (_, ..=WITNESSES_MIN) => TOO_FEW_PEERS_S,
@@ -238,7 +241,7 @@ impl<'a> Crash<'a> {
             && has_leader
             && swimlet.monitored.contains(&node.name)
             && Hold::among(&node.annotations).is_none_or(|hold| !hold.stands(self.settings.now));
-        marks.then_some(silent_s.max(confirmed_s))
+        marks.then_some(threshold_s.max(confirmed_s))
     }
 
     /// Returns the earliest proof that a machine is off, and the time from it to the release.
@@ -282,8 +285,11 @@ impl<'a> Crash<'a> {
         }
         let cooldown_s = u64::from(fencing.cooldown_seconds) * as_u64(fences - 1);
         // A release needs two readings, and each waits for a device that fails.
-        let silent_s = 2 * swimlet_fence::READ_TIMEOUT.as_secs();
-        Ok((proof, cooldown_s + problems.next().map_or(0, |_| silent_s)))
+        let failed_readings_s = 2 * swimlet_fence::READ_TIMEOUT.as_secs();
+        Ok((
+            proof,
+            cooldown_s + problems.next().map_or(0, |_| failed_readings_s),
+        ))
     }
 }
 

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use k8s_openapi::api::core::v1::{NodeSelector, ServiceSpec, Toleration};
 use serde_json::json;
 
-use super::report::Reach;
+use super::report::BlastRadius;
 use crate::objects::{Metadata, Node, Pod, TOLERATION_MIN_S, UNREACHABLE};
 
 /// An index into the snapshot's nodes.
@@ -90,7 +90,7 @@ pub(super) struct Service {
     pub(super) selector: Vec<(String, String)>,
     /// The indexes of the webhooks that it serves.
     pub(super) webhooks: Vec<usize>,
-    reach: Reach,
+    blast_radius: BlastRadius,
 }
 
 /// The workload that a pod belongs to.
@@ -184,7 +184,7 @@ impl Workload {
         // The API server does not validate the name in an owner reference.
         let is_plain = |text: &str| {
             text.chars()
-                .all(|c| c.is_ascii_alphanumeric() || "-.".contains(c))
+                .all(|character| character.is_ascii_alphanumeric() || "-.".contains(character))
         };
         let toleration = json!({
             "effect": "NoExecute", "key": UNREACHABLE, "operator": "Exists",
@@ -211,14 +211,14 @@ impl Replica {
     }
 
     /// What the loss of all such pods takes down.
-    pub(super) fn reach(&self) -> Reach {
+    pub(super) fn blast_radius(&self) -> BlastRadius {
         let own = if self.workload.has_web_host_port {
-            Reach::OutsideTraffic
+            BlastRadius::OutsideTraffic
         } else {
-            Reach::Workload
+            BlastRadius::Workload
         };
-        let services = self.services.iter().map(|service| service.reach);
-        services.fold(own, Reach::max)
+        let services = self.services.iter().map(|service| service.blast_radius);
+        services.fold(own, BlastRadius::max)
     }
 }
 
@@ -231,10 +231,10 @@ impl Service {
             is_headless: spec.cluster_ip.as_deref() == Some("None"),
             selector: spec.selector.into_iter().flatten().collect(),
             webhooks,
-            reach: match spec.type_.as_deref() {
-                _ if serves_dns && metadata.namespace == "kube-system" => Reach::Dns,
-                Some("LoadBalancer" | "NodePort") => Reach::OutsideTraffic,
-                _ => Reach::Workload,
+            blast_radius: match spec.type_.as_deref() {
+                _ if serves_dns && metadata.namespace == "kube-system" => BlastRadius::Dns,
+                Some("LoadBalancer" | "NodePort") => BlastRadius::OutsideTraffic,
+                _ => BlastRadius::Workload,
             },
         }
     }

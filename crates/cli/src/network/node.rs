@@ -20,7 +20,7 @@ pub(crate) struct NodeNetwork {
 }
 
 impl NodeNetwork {
-    /// Returns `None` if monitoring is off, or after adding an error to `sight`.
+    /// Returns `None` if monitoring is off, or after adding an error to `discovery`.
     pub(crate) async fn gather(
         cluster: &Cluster,
         discovery: &mut Discovery,
@@ -33,9 +33,9 @@ impl NodeNetwork {
                 return None;
             }
         };
-        let is_in = |nodes: &[String]| nodes.iter().any(|it| it == node);
+        let is_in = |nodes: &[String]| nodes.iter().any(|name| name == node);
         pods.findings
-            .retain(|it| it.nodes.is_empty() || is_in(&it.nodes));
+            .retain(|finding| finding.nodes.is_empty() || is_in(&finding.nodes));
         Some(Self {
             findings: pods.findings,
             silent: is_in(&pods.silent),

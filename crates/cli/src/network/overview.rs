@@ -35,7 +35,7 @@ impl Overview {
         let queried = discovery
             .aggregators
             .iter()
-            .filter(|it| it.status.is_some());
+            .filter(|aggregator| aggregator.status.is_some());
         let responses = queried.zip(responses).map(|(aggregator, response)| {
             response.map_err(|why| format!("aggregator pod {}: {why}", aggregator.pod))
         });
@@ -124,9 +124,9 @@ fn merge_tables(tables: Vec<PathTable>) -> PathTable {
     }
     all.zones
         .sort_by(|a, b| worst_first(&a.quality, &b.quality));
-    keep_worst(&mut all.worst_nodes, |it| (it.node.clone(), it.quality));
-    keep_worst(&mut all.worst_pairs, |it| {
-        ((it.from.clone(), it.to.clone()), it.quality)
+    keep_worst(&mut all.worst_nodes, |row| (row.node.clone(), row.quality));
+    keep_worst(&mut all.worst_pairs, |row| {
+        ((row.from.clone(), row.to.clone()), row.quality)
     });
     all
 }
@@ -157,7 +157,7 @@ mod tests {
     fn response(by: &str, to_west: &Value, nodes: &[(String, Value)]) -> Result<Network, String> {
         let nodes = nodes.iter();
         let nodes: Value = nodes
-            .map(|it| json!({ "node": it.0, "quality": it.1 }))
+            .map(|(node, quality)| json!({ "node": node, "quality": quality }))
             .collect();
         let zones = json!([
             { "from": "east", "to": "east", "quality": quality(5, 0, 9.0) },
@@ -179,7 +179,7 @@ mod tests {
         let overview = Overview::merge(false, responses);
         let hosts = &overview.host_network;
         assert_eq!(json!(hosts.zones[0].quality), quality(6, 2, 2.0));
-        let nodes: Vec<_> = hosts.worst_nodes.iter().map(|it| &*it.node).collect();
+        let nodes: Vec<_> = hosts.worst_nodes.iter().map(|row| &*row.node).collect();
         assert_eq!(nodes.join(" "), "n3 n10 n9 n8 n7 n6 n5 n4 n2 n1");
         assert!(overview.host_network_note.contains("(a, b)"));
         assert_eq!(overview.errors, ["timed out"]);

@@ -71,7 +71,7 @@ pub(super) async fn refresh(settings: &Settings) -> anyhow::Result<Tokens> {
 
 fn basic(client_id: &str, secret: &str) -> String {
     let [user, password] =
-        [client_id, secret].map(|it| byte_serialize(it.as_bytes()).collect::<String>());
+        [client_id, secret].map(|part| byte_serialize(part.as_bytes()).collect::<String>());
     let encoded = BASE64_STANDARD.encode(format!("{user}:{password}"));
     format!("Basic {encoded}")
 }
@@ -82,7 +82,7 @@ async fn token_endpoint(settings: &Settings) -> anyhow::Result<Uri> {
     let url: Uri = url.parse().context("idp-issuer-url is not a URL")?;
     let (status, body) = send(settings, Request::get(&url), String::new()).await?;
     let endpoint = body["token_endpoint"].as_str();
-    let endpoint = endpoint.and_then(|it| it.parse::<Uri>().ok());
+    let endpoint = endpoint.and_then(|url| url.parse::<Uri>().ok());
     let endpoint = endpoint.with_context(|| {
         format!("{url} returned {status} and no token endpoint; check idp-issuer-url")
     })?;
@@ -129,7 +129,8 @@ fn roots(settings: &Settings) -> anyhow::Result<Option<Vec<Vec<u8>>>> {
     } else {
         return Ok(None);
     };
-    let roots = CertificateDer::pem_slice_iter(&pem).map(|root| root.map(|it| it.to_vec()));
+    let roots = CertificateDer::pem_slice_iter(&pem)
+        .map(|root| root.map(|certificate| certificate.to_vec()));
     let roots = roots.collect::<Result<Vec<_>, _>>().ok();
     let roots = roots.filter(|roots| !roots.is_empty());
     let roots = roots.context("the identity provider's CA is not a PEM certificate")?;

@@ -10,23 +10,23 @@ use crate::text::{Tone, count};
 /// Returns the first line, which says whether swimlet can mark nodes and how many are down. The
 /// status page uses the same terms.
 pub(super) fn state(overview: &Overview) -> (String, Tone) {
-    let best = overview.discovery.best();
+    let best = overview.discovery.best_status();
     if overview.overload.is_some() && !best.is_some_and(|status| status.leads) {
         let text = "Degraded: the leader is too busy to report its state";
         return (text.to_owned(), Tone::Bad);
     }
-    let in_tree = remaining_detection(best);
+    let fallback = remaining_detection(best);
     if overview.discovery.may_have_leader() {
         return ("Unknown: swimlet may be working".to_owned(), Tone::Warning);
     }
     let Some(status) = best else {
-        return (format!("Unavailable. {in_tree}"), Tone::Bad);
+        return (format!("Unavailable. {fallback}"), Tone::Bad);
     };
     let (nodes, tone) = count_down(overview, status);
     let expired = &overview.expired_certificates;
     if !status.leads {
         (
-            format!("Unavailable: there is no leader, so swimlet marks no nodes. {in_tree}"),
+            format!("Unavailable: there is no leader, so swimlet marks no nodes. {fallback}"),
             Tone::Bad,
         )
     } else if !(status.edge.api_answers && status.edge.nodes_fresh) {
@@ -92,6 +92,13 @@ fn count_down(overview: &Overview, status: &v1::Status) -> (String, Tone) {
     if cut_off > 0 {
         text = format!("{text}, {cut_off} cut off from peers");
     }
-    let is_well = down.is_empty() && cut_off == 0;
-    (text, if is_well { Tone::Good } else { Tone::Warning })
+    let is_healthy = down.is_empty() && cut_off == 0;
+    (
+        text,
+        if is_healthy {
+            Tone::Good
+        } else {
+            Tone::Warning
+        },
+    )
 }

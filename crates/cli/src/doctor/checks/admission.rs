@@ -2,11 +2,11 @@
 
 use swimlet_cluster::Fault;
 
-use super::super::Check;
-use super::super::admission::{Admission, DryRun, NODE_POLICY, Webhook};
-use super::super::facts::Facts;
+use crate::doctor::Check;
+use crate::doctor::admission::{Admission, DryRun, NODE_POLICY, Webhook};
+use crate::doctor::facts::Facts;
 use crate::enforcement::all_are_enforced;
-use crate::requests::{asks_through_nodes, cost_without_requests};
+use crate::requests::{cost_without_requests, sends_requests_through_nodes};
 
 const WEBHOOKS: &str = "webhooks";
 const DRY_RUN: &str = "heartbeat dry run";
@@ -40,8 +40,8 @@ pub(super) fn may_refuse_node_requests(facts: &Facts) -> bool {
 }
 
 fn node_policy(facts: &Facts, admission: &Admission) -> Option<Check> {
-    let status = facts.discovery.best();
-    if !status.is_none_or(asks_through_nodes) {
+    let status = facts.discovery.best_status();
+    if !status.is_none_or(sends_requests_through_nodes) {
         return None;
     }
     let regime = status.and_then(|status| status.regime.regime.as_deref());
@@ -69,18 +69,23 @@ fn webhooks(facts: &Facts, admission: &Admission) -> Check {
         Ok(webhooks) => webhooks,
         Err(fault) => return Check::unknown(WEBHOOKS, format!("cannot check them: {fault}")),
     };
-    let describe = |it: &Webhook| {
-        let note = match (it.sees_updates, it.conditional, it.in_cluster) {
+    let describe = |webhook: &Webhook| {
+        let note = match (
+            webhook.sees_updates,
+            webhook.conditional,
+            webhook.in_cluster,
+        ) {
             (false, ..) => "new pods only",
             (_, true, _) => "updates, if its matchConditions hold",
             (.., false) => "updates, at a URL",
             _ => "updates, in the cluster",
         };
-        format!("{} ({note})", it.name)
+        format!("{} ({note})", webhook.name)
     };
     let all: Vec<String> = webhooks.iter().map(describe).collect();
     let reason = format!("these match agent pods: {}", all.join(", "));
-    let is_risk = |it: &Webhook| it.sees_updates && it.in_cluster && !it.conditional;
+    let is_risk =
+        |webhook: &Webhook| webhook.sees_updates && webhook.in_cluster && !webhook.conditional;
     if !webhooks.iter().any(is_risk) {
         return Check::ok(WEBHOOKS, reason);
     }
@@ -96,23 +101,23 @@ fn webhooks(facts: &Facts, admission: &Admission) -> Check {
 }
 
 fn dry_run(facts: &Facts, Admission { pod, dry_run, .. }: &Admission) -> Option<Check> {
-    let odd = |reason: String| Check::warning(DRY_RUN, reason).next(RUNBOOK);
+    let warning = |reason: String| Check::warning(DRY_RUN, reason).next(RUNBOOK);
     Some(match dry_run {
         DryRun::Admitted => Check::ok(DRY_RUN, format!("a request to {pod} is admitted")),
         // The leader sends real requests, and the check `heartbeat requests` reports their failure.
-        DryRun::NotAllowed(_) if facts.discovery.best().is_some_and(all_are_enforced) => {
+        DryRun::NotAllowed(_) if facts.discovery.best_status().is_some_and(all_are_enforced) => {
             return None;
         }
         DryRun::NotAllowed(why) => Check::unknown(DRY_RUN, format!("cannot check: {why}")),
         DryRun::Failed(fault @ (Fault::Transport(_) | Fault::NotFound)) => {
             Check::unknown(DRY_RUN, format!("cannot check {pod}: {fault}"))
         }
-        DryRun::Failed(fault) => odd(format!("a request to {pod} fails: {fault}")),
-        DryRun::Reverted => odd(format!(
+        DryRun::Failed(fault) => warning(format!("a request to {pod} fails: {fault}")),
+        DryRun::Reverted => warning(format!(
             "admission reverts a request to {pod}; exempt agent pods from whatever changes \
              tolerations"
         )),
-        DryRun::NoToleration => odd(format!(
+        DryRun::NoToleration => warning(format!(
             "{pod} has no heartbeat toleration: its manifest lacks it, or admission removed it"
         )),
     })

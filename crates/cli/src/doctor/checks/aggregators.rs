@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::super::facts::Facts;
 use super::{APPLY, Check, Health, workloads};
 use crate::aggregators::AggregatorPod;
-use crate::doctor::election::cure;
+use crate::doctor::election::fix_for;
+use crate::doctor::facts::Facts;
 use crate::text::{as_u64, count};
 
 /// The replicas in the manifests, so that one can fail while another is being updated.
@@ -27,7 +27,7 @@ pub(super) fn check(facts: &Facts) -> Check {
     let unresponsive = describe_unresponsive(replicas);
     let responding = replicas.iter().filter(|pod| pod.status.is_some()).count();
     let mut errors = replicas.iter().filter_map(AggregatorPod::review_error);
-    let next = errors.find_map(|error| cure(error, &facts.namespace, APPLY));
+    let next = errors.find_map(|error| fix_for(error, &facts.namespace, APPLY));
     let is_starting = replicas
         .iter()
         .any(|pod| pod.is_new && pod.status.is_none());
@@ -48,7 +48,7 @@ pub(super) fn check(facts: &Facts) -> Check {
         if !facts.warnings.is_empty() {
             reason = format!("{reason}. Warnings: {}", facts.warnings.join("; "));
         }
-        return Check::broken(name, reason).next(next);
+        return Check::failed(name, reason).next(next);
     }
     if !unresponsive.is_empty() {
         let reason = format!(
@@ -101,7 +101,7 @@ fn describe_unresponsive(replicas: &[AggregatorPod]) -> Vec<String> {
         .collect()
 }
 
-/// Only a pod that is known to have failed is a finding.
+/// Reports aggregators that could not be queried. It warns only if a pod is known to have failed.
 fn unqueried_aggregators(facts: &Facts, pods: &[String]) -> Check {
     let discovery = &facts.discovery;
     let mut parts = vec![discovery.why_no_status()];
@@ -120,7 +120,7 @@ fn unfinished_uninstall(namespace: &str) -> Check {
         "namespace {namespace} is being deleted, so nothing can be installed there. A pod on a \
          node that is down keeps it Terminating"
     );
-    Check::broken("aggregators", reason).next(format!(
+    Check::failed("aggregators", reason).next(format!(
         "kubectl -n {namespace} delete pods -l app.kubernetes.io/name=swimlet --force"
     ))
 }
@@ -130,17 +130,17 @@ fn no_aggregators(facts: &Facts) -> Check {
     let (name, namespace) = ("aggregators", &facts.namespace);
     let mut reason = format!("there are no aggregator pods in namespace {namespace}");
     if facts.workloads.rejects_aggregators() {
-        return Check::broken(name, format!("{reason}; see `{}`", workloads::NAME));
+        return Check::failed(name, format!("{reason}; see `{}`", workloads::NAME));
     }
     if facts.workloads.lacks_aggregators {
         let reason = format!("{reason}: swimlet is not installed there");
-        return Check::broken(name, reason).next(APPLY);
+        return Check::failed(name, reason).next(APPLY);
     }
     if !facts.warnings.is_empty() {
         reason = format!("{reason}. Warnings: {}", facts.warnings.join("; "));
     }
     let describe = format!("kubectl -n {namespace} describe deployment swimlet-aggregator");
-    Check::broken(name, reason).next(describe)
+    Check::failed(name, reason).next(describe)
 }
 
 /// Checks that no single host or zone failure takes down all aggregators.
@@ -150,26 +150,26 @@ fn check_spread(facts: &Facts, responding: usize) -> Check {
         .discovery
         .aggregators
         .iter()
-        .map(|s| s.node.as_str())
+        .map(|pod| pod.node.as_str())
         .collect();
     let nodes = facts.nodes.as_deref().unwrap_or_default();
     let zones: BTreeSet<&str> = nodes.iter().map(|node| node.zone.as_str()).collect();
     let zone_of: BTreeMap<&str, &str> = nodes
         .iter()
-        .map(|n| (n.name.as_str(), n.zone.as_str()))
+        .map(|node| (node.name.as_str(), node.zone.as_str()))
         .collect();
     let aggregator_zones: BTreeSet<&str> = hosts
         .iter()
         .filter_map(|host| zone_of.get(host).copied())
         .collect();
-    let all = format!(
+    let summary = format!(
         "{responding} respond, on {} in {}",
         count(as_u64(hosts.len()), "host"),
         count(as_u64(aggregator_zones.len().max(1)), "zone")
     );
     if hosts.len() < responding || (aggregator_zones.len() == 1 && zones.len() > 1) {
         let reason = format!(
-            "{all}: a single failure can take them all down, leaving only Kubernetes' slower \
+            "{summary}: a single failure can take them all down, leaving only Kubernetes' slower \
              detection"
         );
         return Check::warning(name, reason).next(
@@ -178,10 +178,10 @@ fn check_spread(facts: &Facts, responding: usize) -> Check {
     }
     let mut pods = facts.discovery.aggregators.iter();
     let Some(forwarded) = pods.find(|pod| pod.is_forwarded) else {
-        return Check::ok(name, all);
+        return Check::ok(name, summary);
     };
     let reason = format!(
-        "{all}, through a port-forward. For users who may not use one, allow TCP {} from the API \
+        "{summary}, through a port-forward. For users who may not use one, allow TCP {} from the API \
          server to their nodes",
         forwarded.port
     );

@@ -1,8 +1,8 @@
 //! The check of what marking a Node would hurt, and the advice to delay it.
 
-use super::super::Check;
-use super::super::brief_outages::{DELAY_S, Sample};
-use super::super::facts::Facts;
+use crate::doctor::Check;
+use crate::doctor::brief_outages::{DELAY_S, Sample};
+use crate::doctor::facts::Facts;
 use crate::objects::TOLERATION_MIN_S;
 use crate::text::{as_u64, count};
 
@@ -10,46 +10,48 @@ const NAME: &str = "brief outages";
 
 /// Returns no check if the pods were not read, as in enforce mode.
 pub(super) fn check(facts: &Facts) -> Option<Check> {
-    let found = facts.brief_outages.as_ref()?;
+    let outages = facts.brief_outages.as_ref()?;
     let mut findings = Vec::new();
-    if found.evicted.count > 0 {
+    if outages.evicted.count > 0 {
         findings.push(format!(
             "marking a Node can evict {} with an unreachable toleration under \
              {TOLERATION_MIN_S} s: {}",
-            count(found.evicted.count, "pod"),
-            names(&found.evicted)
+            count(outages.evicted.count, "pod"),
+            names(&outages.evicted)
         ));
     }
-    if found.longhorn.count > 0 {
+    if outages.longhorn.count > 0 {
         findings.push(format!(
             "Longhorn restarts the server of a shared volume as soon as its Node is marked: {}",
-            names(&found.longhorn)
+            names(&outages.longhorn)
         ));
     }
-    if let Some(controller) = &found.kueue {
+    if let Some(controller) = &outages.kueue {
         findings.push(format!(
             "Kueue before 0.19 can, depending on its feature gates, replace a node of a \
              topology-aware workload once it has not been Ready for 30 s: {controller}"
         ));
     }
-    if found.postgres.count > 0 {
+    if outages.postgres.count > 0 {
         findings.push(format!(
             "CloudNativePG can fail over and lose writes as soon as a pod is marked, and the \
              aggregators' wait-for-node-selectors do not cover: {}",
-            names(&found.postgres)
+            names(&outages.postgres)
         ));
     }
-    let pods = count(found.pods, "pod");
-    let unread = found.fault.as_ref().map(|fault| match found.pods {
+    let pods = count(outages.pods, "pod");
+    let unread = outages.fault.as_ref().map(|fault| match outages.pods {
         0 => format!("cannot check the pods of all namespaces: {fault}"),
         _ => format!("cannot check more than the first {pods}: {fault}"),
     });
     if findings.is_empty() {
-        let fine = format!("none of {pods} needs a later mark");
-        return Some(unread.map_or(Check::ok(NAME, fine), |it| Check::unknown(NAME, it)));
+        let no_findings = format!("none of {pods} needs a later mark");
+        return Some(unread.map_or(Check::ok(NAME, no_findings), |why| {
+            Check::unknown(NAME, why)
+        }));
     }
     findings.extend(unread);
-    if found.evicted.count + found.longhorn.count == 0 && found.kueue.is_none() {
+    if outages.evicted.count + outages.longhorn.count == 0 && outages.kueue.is_none() {
         let guide = "see docs/operate/rollout.md#databases";
         return Some(Check::warning(NAME, findings.join("; ")).next(guide));
     }

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swimlet_api::v1::connections::Cleaner;
 
-use super::super::Check;
-use super::super::cleaners::{Cleaners, PodState};
-use super::super::facts::Facts;
 use super::{NAMES_MAX, name_list};
 use crate::connections::BACKENDS_HIDDEN;
+use crate::doctor::Check;
+use crate::doctor::cleaners::{Cleaners, PodState};
+use crate::doctor::facts::Facts;
 use crate::text::{as_u64, count};
 
 const NAME: &str = "connection cleaner";
@@ -20,9 +20,9 @@ pub(super) fn check(facts: &Facts) -> Option<Check> {
         Err(why) => return Some(Check::unknown(NAME, why)),
     };
     let (problems, connected) = (problems(facts, cleaners), &cleaners.connected);
-    let mut hidden = connected.iter().filter(|cleaner| cleaner.misses_services());
+    let mut missing_services = connected.iter().filter(|cleaner| cleaner.misses_services());
     if problems.is_empty()
-        && let Some(Cleaner { node, .. }) = hidden.next()
+        && let Some(Cleaner { node, .. }) = missing_services.next()
     {
         let reason = format!(
             "it closes only direct connections to pods, as on {node}: {BACKENDS_HIDDEN}. Give \
@@ -39,23 +39,23 @@ pub(super) fn check(facts: &Facts) -> Option<Check> {
         format!("it cannot work {}", texts.collect::<Vec<_>>().join("; "))
     } else if connected.is_empty() {
         "it is enabled, but no cleaner pod runs".to_owned()
-    } else if !connected.iter().any(|it| it.sees_pods) {
+    } else if !connected.iter().any(|cleaner| cleaner.sees_pods) {
         "no cleaner finds a pod's network namespace; set connectionCleaner.netnsDir to the \
          container runtime's directory for them"
             .to_owned()
     } else {
         let nodes = count(as_u64(connected.len()), "node");
-        let mut text = match connected.iter().filter(|it| !it.enforces).count() {
+        let mut text = match connected.iter().filter(|cleaner| !cleaner.enforces).count() {
             0 => format!("works on {nodes}"),
             observing => format!("works on {nodes}; on {observing} it only observes"),
         };
-        let empty = connected.iter().filter(|it| !it.sees_pods);
-        let empty: Vec<_> = empty.map(|it| it.node.clone()).collect();
-        if !empty.is_empty() {
+        let without_pods = connected.iter().filter(|cleaner| !cleaner.sees_pods);
+        let without_pods: Vec<_> = without_pods.map(|cleaner| cleaner.node.clone()).collect();
+        if !without_pods.is_empty() {
             // That is right for a node that has only host-network pods.
             text += &format!(
                 "; it finds no pod's network namespace on {}",
-                name_list(&empty)
+                name_list(&without_pods)
             );
         }
         return Some(Check::ok(NAME, text));
@@ -69,10 +69,13 @@ pub(super) fn check(facts: &Facts) -> Option<Check> {
 /// Returns the affected nodes by cause. Another check reports the nodes that are down.
 fn problems(facts: &Facts, cleaners: &Cleaners) -> BTreeMap<String, Vec<String>> {
     let mut problems = BTreeMap::<_, Vec<_>>::new();
-    let down = facts.nodes.iter().flatten().filter(|it| !it.ready);
-    let mut handled: BTreeSet<_> = down.map(|it| &it.name).chain(facts.down_nodes()).collect();
-    let status = facts.discovery.best();
-    let port = status.and_then(|it| it.settings["cleaner-port"]["value"].as_str());
+    let down = facts.nodes.iter().flatten().filter(|node| !node.ready);
+    let mut handled: BTreeSet<_> = down
+        .map(|node| &node.name)
+        .chain(facts.down_nodes())
+        .collect();
+    let status = facts.discovery.best_status();
+    let port = status.and_then(|status| status.settings["cleaner-port"]["value"].as_str());
     let port = port.unwrap_or("10277");
     let reported = cleaners.connected.iter().map(|cleaner| {
         (

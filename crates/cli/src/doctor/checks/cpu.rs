@@ -12,25 +12,25 @@ pub(super) fn checks(facts: &Facts) -> impl Iterator<Item = Check> {
     let limits = facts.workloads.cpu_limits.iter();
     overload
         .map(|overload| Check::warning(NAME, overload.to_string()).next(APPLY))
-        .chain(limits.map(|(limit, pods)| limited(limit, *pods, &facts.namespace)))
+        .chain(limits.map(|(limit, pods)| limit_warning(limit, *pods, &facts.namespace)))
 }
 
-fn limited(limit: &CpuLimit, pods: u64, namespace: &str) -> Check {
+fn limit_warning(limit: &CpuLimit, pods: u64, namespace: &str) -> Check {
     let component = &limit.component;
-    let found = format!(
+    let finding = format!(
         "a CPU limit of {} on {} can delay detection when many nodes fail",
         limit.quantity,
         count(pods, &format!("{component} pod"))
     );
     match limit.origin {
         Origin::Manifest => {
-            let cure = format!("Remove it (Helm: {component}.resources)");
-            Check::warning(NAME, format!("{found}. {cure}")).next(APPLY)
+            let fix = format!("Remove it (Helm: {component}.resources)");
+            Check::warning(NAME, format!("{finding}. {fix}")).next(APPLY)
         }
         Origin::LimitRange => {
-            let cure =
+            let fix =
                 "A LimitRange set it: remove its default and max for CPU, and restart the pods";
-            Check::warning(NAME, format!("{found}. {cure}"))
+            Check::warning(NAME, format!("{finding}. {fix}"))
                 .next(format!("kubectl -n {namespace} edit limitranges"))
         }
     }

@@ -1,4 +1,4 @@
-//! The checks of fencing. Each is left out where it has nothing to examine.
+//! The checks of fencing. Each is left out where it does not apply.
 
 use std::time::Duration;
 
@@ -9,15 +9,15 @@ use swimlet_fence::Reason;
 use swimlet_fence::names::{TAINT_EFFECT, TAINT_KEY, TAINT_VALUE};
 use swimlet_policy::{MethodType, NodeLivenessPolicy};
 
-use super::super::facts::Facts;
 use super::{Check, name_list};
+use crate::doctor::facts::Facts;
 use crate::fencing::{self, Fence, Unreadable};
 use crate::status::GRANT_HINT;
 use crate::text::{age, as_u64, count};
 
 /// Fencers that the manifests deploy. One of them may run on the node that fails.
 const FENCERS: usize = 2;
-/// The fencer checks the devices every five minutes. An older result says little.
+/// The fencer checks the devices every five minutes. An older result is stale.
 const DEVICE_CHECK_MAX_AGE_S: i64 = 3_600;
 
 pub(super) fn all(facts: &Facts) -> Vec<Check> {
@@ -30,7 +30,9 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
         }
         (Err(why), _) | (_, Err(why)) => return vec![unreadable("fencing", why)],
     };
-    let fencing = policies.iter().filter(|it| it.spec.fencing.is_some());
+    let fencing = policies
+        .iter()
+        .filter(|policy| policy.spec.fencing.is_some());
     let is_needed = fencing.clone().next().is_some() || !fences.is_empty();
     let mut checks = Vec::from_iter(is_needed.then(|| fencer(facts)));
     checks.extend(fencing.clone().filter_map(|policy| devices(facts, policy)));
@@ -57,7 +59,7 @@ fn fencer(facts: &Facts) -> Check {
                 "there is no fencer pod in namespace {}, so no node is fenced and no fence ends",
                 facts.namespace
             );
-            return Check::broken(NAME, reason).next("see docs/operate/fencing.md");
+            return Check::failed(NAME, reason).next("see docs/operate/fencing.md");
         }
         (Ok(pods), Ok(leader)) => (pods, leader),
         (Err(why), _) | (_, Err(why)) => return unreadable(NAME, why),
@@ -70,7 +72,7 @@ fn fencer(facts: &Facts) -> Check {
     );
     let Some(leader) = leader else {
         let reason = format!("no fencer renews the Lease, so no node is fenced; {share}");
-        return Check::broken(NAME, reason).next(command);
+        return Check::failed(NAME, reason).next(command);
     };
     // An identity is the node's name and a random suffix.
     let node = leader.rsplit_once('_').map_or(&**leader, |(node, _)| node);
@@ -88,13 +90,21 @@ fn devices(facts: &Facts, policy: &NodeLivenessPolicy) -> Option<Check> {
     methods.find(|method| method.type_ != MethodType::CloudShutdownTaint)?;
     let name = policy.name_any();
     let unknown = |why: &str| Some(Check::unknown(NAME, format!("{name}: {why}")));
-    let check = policy.status.as_ref().and_then(|it| it.fencing.as_ref());
-    let check = check.filter(|it| Some(it.observed_generation) == policy.metadata.generation);
+    let check = policy
+        .status
+        .as_ref()
+        .and_then(|status| status.fencing.as_ref());
+    let check = check.filter(|check| Some(check.observed_generation) == policy.metadata.generation);
     let Some(check) = check else {
         return unknown("the fencer has not checked them since the policy changed");
     };
     let problems = check.problems.iter();
-    let problems = problems.map(|it| format!("{} of {} ({})", it.method, it.node, it.reason));
+    let problems = problems.map(|problem| {
+        format!(
+            "{} of {} ({})",
+            problem.method, problem.node, problem.reason
+        )
+    });
     if let Some(first) = check.problems.first() {
         let reason = format!(
             "{name}: {} failed the check: {}. On {}: {}",
@@ -129,7 +139,7 @@ fn forbidden_deletion(policy: &NodeLivenessPolicy) -> Option<Check> {
 /// A limit is no fault, and an operator may have to live with it, so it does not fail the check.
 fn method_limits(policy: &NodeLivenessPolicy) -> impl Iterator<Item = Check> {
     let check = policy.status.iter().flat_map(|status| &status.fencing);
-    check.flat_map(|it| &it.warnings).map(|warning| {
+    check.flat_map(|check| &check.warnings).map(|warning| {
         let (name, method, message) = (policy.name_any(), &warning.method, &warning.message);
         Check::ok(
             "fence methods",
@@ -144,11 +154,11 @@ fn open_fences(facts: &Facts, fences: &[Fence]) -> Option<Check> {
         // A fencer that is down does not set the condition.
         let in_phase = Duration::from_secs(fence.since_s.unwrap_or_default());
         fence.stalled
-            || Reason::parse(&fence.reason).is_some_and(|it| it.is_stalled_after(in_phase))
+            || Reason::parse(&fence.reason).is_some_and(|reason| reason.is_stalled_after(in_phase))
     };
     let stuck: Vec<_> = fences.iter().filter(is_stuck).collect();
     let list = |fences: &[&Fence]| {
-        let name = |it: &&Fence| format!("{} ({:?}, {})", it.node, it.phase, it.reason);
+        let name = |fence: &&Fence| format!("{} ({:?}, {})", fence.node, fence.phase, fence.reason);
         let names: Vec<_> = fences.iter().map(name).collect();
         (count(as_u64(names.len()), "fence"), name_list(&names))
     };
@@ -162,12 +172,16 @@ fn open_fences(facts: &Facts, fences: &[Fence]) -> Option<Check> {
         "{number} stalled: {names}. On {}: {}",
         first.node, first.message
     );
-    Some(Check::broken(NAME, reason).next(facts.explain_command(&first.node)))
+    Some(Check::failed(NAME, reason).next(facts.explain_command(&first.node)))
 }
 
 /// Only a fencer removes its taint, so one that was uninstalled during a fence leaves it behind.
 fn stray_taints(mut tainted: Vec<&str>, fences: &[Fence]) -> Option<Check> {
-    let is_fenced = |node: &str| fences.iter().any(|it| it.node == node && it.allows_taint());
+    let is_fenced = |node: &str| {
+        fences
+            .iter()
+            .any(|fence| fence.node == node && fence.allows_taint())
+    };
     tainted.retain(|node| !is_fenced(node));
     let remove = format!(
         "kubectl taint node {} {TAINT_KEY}={TAINT_VALUE}:{TAINT_EFFECT}-",
@@ -182,7 +196,7 @@ fn stray_taints(mut tainted: Vec<&str>, fences: &[Fence]) -> Option<Check> {
     Some(Check::warning("fence taints", reason).next(remove))
 }
 
-/// Without fencing they block nothing, so they are only named.
+/// Finds drain conditions on uncordoned nodes. Without fencing they block nothing, so the check passes.
 fn stale_drains(facts: &Facts, has_fencing: bool) -> Option<Check> {
     const NAME: &str = "drain conditions";
     let stale = facts

@@ -10,10 +10,10 @@ use swimlet_cluster::watches::regime::{
 use swimlet_verdict::Verdict;
 use swimlet_verdict::constants::LEASE_DURATION_DEFAULT;
 
-use super::super::Check;
-use super::super::facts::{Facts, NodeFacts};
-use super::super::node_leases::LeaseFacts;
 use super::name_list;
+use crate::doctor::Check;
+use crate::doctor::facts::{Facts, NodeFacts};
+use crate::doctor::node_leases::LeaseFacts;
 use crate::text::{age, as_u64, count};
 
 /// The Lease and the grace period of the recommended stage. They tolerate two missed renewals.
@@ -37,12 +37,13 @@ pub(super) struct Heartbeats<'a> {
 
 pub(super) struct Kubelet<'a> {
     pub(super) node: &'a NodeFacts,
+    /// The aggregator's verdict and evidence for the node.
     pub(super) standing: Option<&'a v1::Standing>,
     /// The duration of the Lease that it renews, or renewed until its node went down.
     pub(super) lease: Option<Duration>,
     /// The time since its last heartbeat of either kind.
     silence: Option<Duration>,
-    /// The silence that a working kubelet does not reach.
+    /// A working kubelet is never silent for longer than this.
     overdue_after: Duration,
 }
 
@@ -71,16 +72,19 @@ impl<'a> Heartbeats<'a> {
     }
 
     /// The names of the nodes whose Lease, or lack of one, matches.
-    pub(super) fn names(&self, matches: impl Fn(Option<Duration>) -> bool) -> Vec<&'a str> {
-        let found = self
+    pub(super) fn nodes_with_lease(
+        &self,
+        matches: impl Fn(Option<Duration>) -> bool,
+    ) -> Vec<&'a str> {
+        let matching = self
             .kubelets
             .iter()
             .filter(|kubelet| matches(kubelet.lease));
-        found.map(|kubelet| kubelet.node.name.as_str()).collect()
+        matching.map(|kubelet| kubelet.node.name.as_str()).collect()
     }
 
     /// Whether the grace period covers every node's heartbeats.
-    pub(super) fn fit(&self, grace: Duration) -> bool {
+    pub(super) fn all_fit(&self, grace: Duration) -> bool {
         let mut kubelets = self.kubelets.iter();
         kubelets.all(|kubelet| tolerates(grace, kubelet.lease))
     }
@@ -90,7 +94,8 @@ impl<'a> Heartbeats<'a> {
         if self.kubelets.is_empty() {
             return status.regime.regime.as_deref() == Some("relaxed");
         }
-        self.names(is_default).len() * 2 < self.kubelets.len() && self.grace.is_none_or(is_raised)
+        self.nodes_with_lease(is_default).len() * 2 < self.kubelets.len()
+            && self.grace.is_none_or(is_raised)
     }
 }
 
@@ -149,14 +154,14 @@ pub(super) fn overdue(facts: &Facts, heartbeats: &Heartbeats<'_>) -> Option<Chec
         .collect();
     late.sort_by_key(|(silence, _)| std::cmp::Reverse(*silence));
     let &(silence, first) = late.first()?;
-    let words = |time: Duration| age(u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
+    let format_age = |time: Duration| age(u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
     let mark = match heartbeats.grace {
         _ if heartbeats.is_external => {
             "Kubernetes' own detection is off, so nothing marks it".into()
         }
         None => "Kubernetes marks it at the end of its grace period, which is unknown".into(),
         Some(grace) => match grace.saturating_add(MARKED_WITHIN).checked_sub(silence) {
-            Some(left) => format!("Kubernetes marks it in about {}", words(left)),
+            Some(left) => format!("Kubernetes marks it in about {}", format_age(left)),
             None => "Kubernetes should have marked it, so check the controller manager too".into(),
         },
     };
@@ -166,7 +171,7 @@ pub(super) fn overdue(facts: &Facts, heartbeats: &Heartbeats<'_>) -> Option<Chec
          Ready. {mark}. Read the kubelet's log: a changed host name is one cause",
         count(as_u64(late.len()), "Ready node"),
         name_list(&names),
-        words(silence),
+        format_age(silence),
     );
     Some(Check::warning("heartbeats", reason).next(facts.explain_command(first)))
 }

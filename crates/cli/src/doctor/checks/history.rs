@@ -3,10 +3,12 @@
 use swimlet_api::v1;
 use swimlet_verdict::Profile;
 
-use super::super::Check;
-use super::super::facts::Facts;
+use crate::doctor::Check;
+use crate::doctor::facts::Facts;
 use crate::enforcement::{all_are_enforced, all_are_observed};
-use crate::history::advice::{Action, Advice, DAY_MS, fastest_profile, last_week, remedy};
+use crate::history::advice::{
+    Action, Advice, DAY_MS, fastest_profile, last_week, recommended_setting,
+};
 use crate::history::{outcomes, storage_warning};
 use crate::text::age;
 
@@ -24,7 +26,7 @@ pub(super) fn profile(facts: &Facts, status: &v1::Status) -> Check {
     let (name, profile) = ("profile", &status.profile);
     let week = last_week(&facts.history);
     let covered = age(week.covered_ms);
-    if let Some((value, text)) = remedy(&week, Some(status)) {
+    if let Some((value, text)) = recommended_setting(&week, Some(status)) {
         return Check::warning(name, format!("{profile}. {text}")).next(format!(
             "helm upgrade swimlet swimlet/daemonset -n {} --reuse-values --set {value}",
             facts.namespace
@@ -46,7 +48,7 @@ pub(super) fn profile(facts: &Facts, status: &v1::Status) -> Check {
     Check::ok(name, format!("{profile}; {covered} of data {finding}"))
 }
 
-/// Suggests enforce mode only if `may_enforce`, which means that no other finding speaks against it.
+/// Suggests enforce mode only if `may_enforce`, which means that no other finding blocks it.
 pub(super) fn mode(facts: &Facts, status: &v1::Status, may_enforce: bool) -> Check {
     let name = "mode";
     let mode = if status.mode != "observe" || all_are_observed(status) {
@@ -63,9 +65,9 @@ pub(super) fn mode(facts: &Facts, status: &v1::Status, may_enforce: bool) -> Che
         );
     }
     let week = last_week(&facts.history);
-    let found = format!("{mode}: in {}, {}", age(week.covered_ms), outcomes(&week));
+    let summary = format!("{mode}: in {}, {}", age(week.covered_ms), outcomes(&week));
     let Advice { action, text } = Advice::new(&facts.history, Some(status));
-    let check = |advice: &str| Check::ok(name, format!("{found}. {advice}"));
+    let check = |advice: &str| Check::ok(name, format!("{summary}. {advice}"));
     match action {
         Action::Enforce if may_enforce => check(&text).next("see docs/operate/rollout.md, step 2"),
         Action::Enforce => check("Fix the other findings before you switch to enforce"),

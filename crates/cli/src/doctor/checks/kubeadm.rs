@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use swimlet_cluster::watches::regime::tolerates;
 
-use super::super::Check;
-use super::super::facts::Facts;
-use super::super::node_leases::Kubeadm;
 use super::heartbeats::{Heartbeats, is_default, is_raised};
 use super::name_list;
+use crate::doctor::Check;
+use crate::doctor::facts::Facts;
+use crate::doctor::node_leases::Kubeadm;
 
 const NAME: &str = "kubeadm";
 
@@ -44,7 +44,10 @@ pub(super) fn check(facts: &Facts, heartbeats: &Heartbeats<'_>) -> Option<Check>
         ));
     }
     // A kubelet with a Lease of a day may take hours to create it.
-    let is_pending = !heartbeats.names(|lease| lease.is_none()).is_empty() && longest < Some(lease);
+    let is_pending = !heartbeats
+        .nodes_with_lease(|lease| lease.is_none())
+        .is_empty()
+        && longest < Some(lease);
     if let Some(longest) = longest.filter(|longest| *longest != lease && !is_pending) {
         changes.push(format!(
             "change the Leases from {} s to {lease_s} s, as the ConfigMap kubelet-config says",
@@ -81,7 +84,7 @@ pub(super) fn check(facts: &Facts, heartbeats: &Heartbeats<'_>) -> Option<Check>
 
 /// Names the nodes whose Lease is shorter than the ConfigMap's. kubeadm stores no record of patches.
 fn exceptions(heartbeats: &Heartbeats<'_>, stored: Duration) -> String {
-    let shorter = heartbeats.names(|lease| lease.is_some_and(|lease| lease < stored));
+    let shorter = heartbeats.nodes_with_lease(|lease| lease.is_some_and(|lease| lease < stored));
     if shorter.is_empty() {
         return String::new();
     }

@@ -1,8 +1,8 @@
 //! Whether exactly one aggregator leads, and why none does.
 
-use super::super::election::cure;
-use super::super::facts::Facts;
 use super::{APPLY, Check};
+use crate::doctor::election::fix_for;
+use crate::doctor::facts::Facts;
 use crate::status::{describe_lease, remaining_detection};
 
 const NAME: &str = "leader";
@@ -14,8 +14,8 @@ pub(super) fn check(facts: &Facts) -> Check {
         .iter()
         .filter_map(|aggregator| aggregator.status.as_ref());
     let leaders: Vec<&str> = statuses
-        .filter(|s| s.leads)
-        .map(|s| s.name.as_str())
+        .filter(|status| status.leads)
+        .map(|status| status.name.as_str())
         .collect();
     let inspect = format!(
         "kubectl -n {} get lease {} -o yaml",
@@ -23,7 +23,10 @@ pub(super) fn check(facts: &Facts) -> Check {
     );
     let Some(lease) = &facts.discovery.lease else {
         // A standby that responds, or an error of the election, shows that there is no leader.
-        let may_lead = facts.discovery.best().is_none_or(|status| status.leads);
+        let may_lead = facts
+            .discovery
+            .best_status()
+            .is_none_or(|status| status.leads);
         if facts.discovery.is_lease_unknown && may_lead && facts.election_errors.is_empty() {
             return Check::unknown(NAME, "the leader election Lease cannot be read");
         }
@@ -58,7 +61,7 @@ pub(super) fn check(facts: &Facts) -> Check {
         )
         .next(inspect),
         ([], _) => {
-            let remaining = remaining_detection(facts.discovery.best());
+            let remaining = remaining_detection(facts.discovery.best_status());
             let reason = format!("{}. {remaining}", describe_lease(&facts.discovery));
             failure(facts, reason, inspect)
         }
@@ -79,8 +82,8 @@ fn failure(facts: &Facts, mut reason: String, inspect: String) -> Check {
     if !errors.is_empty() {
         reason = format!("{reason}. The aggregators report: {}", errors.join("; "));
     }
-    let cure = errors
+    let fix = errors
         .iter()
-        .find_map(|error| cure(error, &facts.namespace, APPLY));
-    Check::broken(NAME, reason).next(cure.unwrap_or(inspect))
+        .find_map(|error| fix_for(error, &facts.namespace, APPLY));
+    Check::failed(NAME, reason).next(fix.unwrap_or(inspect))
 }

@@ -1,16 +1,14 @@
 //! Whether heartbeat requests work, and so can take the place of node Leases.
 
-use super::super::super::requests::{
-    asks_through_nodes, cost_without_requests, coverage, with_agent,
-};
-use super::super::super::text::count;
-use super::super::facts::Facts;
-use super::super::proof_checks::failed_requests;
-use super::super::{Check, Health};
 use super::admission::may_refuse_node_requests;
 use super::heartbeats::Heartbeats;
 use super::name_list;
+use crate::doctor::facts::Facts;
+use crate::doctor::proof_checks::failed_requests;
+use crate::doctor::{Check, Health};
 use crate::enforcement::{all_are_enforced, all_are_observed};
+use crate::requests::{cost_without_requests, coverage, sends_requests_through_nodes, with_agent};
+use crate::text::count;
 use swimlet_api::v1;
 
 /// Reachable nodes that may have an unanswered request, since one may have just been asked.
@@ -28,7 +26,7 @@ pub(super) fn heartbeat_requests(
     status: &v1::Status,
     heartbeats: &Heartbeats<'_>,
 ) -> Check {
-    let check = examine(facts, status);
+    let check = check_requests(facts, status);
     let restore = if heartbeats.is_external {
         RESTORE_EXTERNAL
     } else if heartbeats.are_relaxed(status) {
@@ -41,20 +39,21 @@ pub(super) fn heartbeat_requests(
     }
     // While requests work for some nodes, only the others are at risk.
     let requests = status.heartbeat_requests.as_ref();
-    let partly = requests.is_some_and(|it| it.enabled && it.askable > 0 && !it.failing);
+    let works_on_some_nodes = requests
+        .is_some_and(|requests| requests.enabled && requests.askable > 0 && !requests.failing);
     let enforces = all_are_enforced(status);
-    let health = if partly && enforces {
+    let health = if works_on_some_nodes && enforces {
         Health::Warning
     } else {
         Health::Failed
     };
-    let observes = if enforces {
+    let observe_note = if enforces {
         ""
     } else {
         " and the mode is observe for some or all nodes"
     };
     let reason = format!(
-        "{}. Leases are slow or off{observes}, so some failures can take a minute or more to detect. Fix this \
+        "{}. Leases are slow or off{observe_note}, so some failures can take a minute or more to detect. Fix this \
          now, or restore the default Leases: {restore}",
         check.reason
     );
@@ -62,7 +61,7 @@ pub(super) fn heartbeat_requests(
 }
 
 /// Checks heartbeat requests regardless of the Lease settings.
-fn examine(facts: &Facts, status: &v1::Status) -> Check {
+fn check_requests(facts: &Facts, status: &v1::Status) -> Check {
     let Some(requests) = &status.heartbeat_requests else {
         let reason = format!("aggregator version {} does not report them", status.version);
         return Check::unknown(NAME, reason);
@@ -133,7 +132,7 @@ pub(super) fn can_replace_leases(facts: &Facts, status: &v1::Status) -> bool {
     let Some(mut requests) = status.heartbeat_requests.clone() else {
         return false;
     };
-    if asks_through_nodes(status) && !may_refuse_node_requests(facts) {
+    if sends_requests_through_nodes(status) && !may_refuse_node_requests(facts) {
         let old = std::mem::take(&mut requests.unsupported);
         requests.askable = requests.askable.saturating_add(old);
     }

@@ -2,10 +2,10 @@
 
 use swimlet_roles::baseline::WINDOW;
 
-use super::super::super::text::count;
-use super::super::Check;
-use super::super::facts::Facts;
 use super::name_list;
+use crate::doctor::Check;
+use crate::doctor::facts::Facts;
+use crate::text::count;
 use swimlet_api::v1;
 
 /// The share of the kubelets, in percent, that an aggregator should have reached.

@@ -2,9 +2,9 @@
 
 use swimlet_api::v1::network::PodNetwork;
 
-use super::super::facts::Facts;
-use super::super::{Check, Health};
 use super::name_list;
+use crate::doctor::facts::Facts;
+use crate::doctor::{Check, Health};
 use crate::text::{as_u64, count};
 
 /// Returns no checks if pod-network monitoring is off.
@@ -24,7 +24,7 @@ fn findings(pods: &PodNetwork, facts: &Facts) -> Check {
         }
         return Check::ok(name, format!("no findings among {} nodes", pods.reporting));
     };
-    let only_pairs = pods.findings.iter().all(|it| it.scope == "pair");
+    let only_pairs = pods.findings.iter().all(|finding| finding.scope == "pair");
     let health = if only_pairs {
         Health::Warning
     } else {

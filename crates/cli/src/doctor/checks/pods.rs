@@ -1,9 +1,9 @@
 //! The check for failed nodes whose pods are still Ready.
 
-use super::super::super::text::{as_u64, count};
-use super::super::Check;
-use super::super::facts::Facts;
 use super::name_list;
+use crate::doctor::Check;
+use crate::doctor::facts::Facts;
+use crate::text::{as_u64, count};
 
 pub(super) fn pending(facts: &Facts) -> Check {
     let name = "pods";

@@ -2,31 +2,34 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::super::super::requests::{needing_proof, shared_cause};
-use super::super::super::text::{as_u64, count};
-use super::super::Check;
-use super::super::facts::Facts;
-use super::super::proof_checks::{failing_check, has_failed};
 use super::name_list;
+use crate::doctor::Check;
+use crate::doctor::facts::Facts;
+use crate::doctor::proof_checks::{failing_check, has_failed};
+use crate::requests::{needing_proof, shared_cause};
+use crate::text::{as_u64, count};
 use swimlet_api::v1;
 
 const NAME: &str = "proof of life";
-const KEEP: &str = "see docs/operate/relaxed.md#nodes-that-must-keep-their-lease";
+const KEEP_LEASE_GUIDE: &str = "see docs/operate/relaxed.md#nodes-that-must-keep-their-lease";
 
 /// Returns no check while Leases are the proof of life for every node and no shared cause lasts.
 pub(super) fn checks(facts: &Facts, status: &v1::Status) -> impl Iterator<Item = Check> {
     let shared = status.shared_cause.map(|nodes| {
         let mut findings = vec![shared_cause(nodes)];
         findings.extend(failing_checks(facts).iter().map(describe));
-        Check::broken("shared cause", findings.join("; "))
+        Check::failed("shared cause", findings.join("; "))
             .next("see docs/operate/alerts.md#swimletmanycutofffromapi")
     });
-    let proof = status.proof.as_ref().filter(|it| needing_proof(it) > 0);
-    let proof = proof.map(|it| nodes(facts, status, it));
+    let proof = status
+        .proof
+        .as_ref()
+        .filter(|proof| needing_proof(proof) > 0);
+    let proof = proof.map(|proof| proof_of_life(facts, status, proof));
     shared.into_iter().chain(proof)
 }
 
-fn nodes(facts: &Facts, status: &v1::Status, proof: &v1::ProofOfLife) -> Check {
+fn proof_of_life(facts: &Facts, status: &v1::Status, proof: &v1::ProofOfLife) -> Check {
     let all = count(needing_proof(proof), "node");
     let mut findings = vec![format!("the check passes on {} of {all}", proof.passing)];
     for (nodes, what) in [
@@ -42,37 +45,38 @@ fn nodes(facts: &Facts, status: &v1::Status, proof: &v1::ProofOfLife) -> Check {
     }
     let mut findings = findings.join("; ");
     let requests = status.heartbeat_requests.as_ref();
-    if requests.is_some_and(|it| it.failing) {
+    if requests.is_some_and(|requests| requests.failing) {
         let reason = format!(
             "{findings}. Every node must keep the default Lease while heartbeat requests fail"
         );
-        return Check::warning(NAME, reason).next(KEEP);
+        return Check::warning(NAME, reason).next(KEEP_LEASE_GUIDE);
     }
-    let (leased, others) = by_lease(facts, proof);
+    let (with_default_lease, others) = split_by_default_lease(facts, proof);
     let verdicts = facts.verdicts.iter().flat_map(|verdicts| &verdicts.nodes);
     let failed = verdicts.filter(|node| has_failed(node));
     let failed = BTreeSet::from_iter(failed.map(|node| node.name.as_str()));
     let (failed, others): (Vec<_>, Vec<_>) =
         others.into_iter().partition(|name| failed.contains(name));
-    let lacking = (proof.keep_lease).saturating_sub(as_u64(leased.len() + failed.len()));
-    if lacking > 0 {
+    let without_default_lease =
+        (proof.keep_lease).saturating_sub(as_u64(with_default_lease.len() + failed.len()));
+    if without_default_lease > 0 {
         let mut reason = format!(
             "{findings}. {} must keep the default Lease, because the check does not work there or \
              the kubelet cannot be asked for a heartbeat: {}",
-            count(lacking, "node"),
+            count(without_default_lease, "node"),
             name_list(&others)
         );
         if let Some(fault) = &facts.leases.error {
             reason = format!("{reason}; cannot check their Leases: {fault}");
         }
-        return Check::warning(NAME, reason).next(KEEP);
+        return Check::warning(NAME, reason).next(KEEP_LEASE_GUIDE);
     }
-    if !leased.is_empty() {
-        let nodes = count(as_u64(leased.len()), "node");
+    if !with_default_lease.is_empty() {
+        let nodes = count(as_u64(with_default_lease.len()), "node");
         findings = format!("{findings}. The default Lease is needed and in use on {nodes}");
         // Before the first kubelet changes, the operator must learn which ones to leave out.
         if status.regime.regime.as_deref() == Some("standard") {
-            findings = format!("{findings}: {}", name_list(&leased));
+            findings = format!("{findings}: {}", name_list(&with_default_lease));
         }
     }
     if proof.failing > 0 || !failed.is_empty() {
@@ -84,7 +88,7 @@ fn nodes(facts: &Facts, status: &v1::Status, proof: &v1::ProofOfLife) -> Check {
             );
         }
         let mut affected = failed.iter().chain(failing_checks.values().flatten());
-        let node = affected.find(|name| !leased.contains(name));
+        let node = affected.find(|name| !with_default_lease.contains(name));
         let explain = facts.explain_command(node.unwrap_or(&"NODE"));
         return Check::warning(NAME, findings).next(explain);
     }
@@ -107,10 +111,15 @@ fn describe((check, nodes): (&String, &BTreeSet<&str>)) -> String {
 }
 
 /// Splits the nodes that need the default Lease into those that have it, and the others.
-fn by_lease<'a>(facts: &'a Facts, proof: &'a v1::ProofOfLife) -> (Vec<&'a str>, Vec<&'a str>) {
+fn split_by_default_lease<'a>(
+    facts: &'a Facts,
+    proof: &'a v1::ProofOfLife,
+) -> (Vec<&'a str>, Vec<&'a str>) {
     // The status names only the first nodes, and the verdicts of older aggregators flag none.
-    let flagged = facts.verdicts.iter().flat_map(|it| &it.nodes);
-    let flagged = flagged.filter(|it| it.keep_lease).map(|it| &it.name);
+    let flagged = facts.verdicts.iter().flat_map(|verdicts| &verdicts.nodes);
+    let flagged = flagged
+        .filter(|node| node.keep_lease)
+        .map(|node| &node.name);
     let names = flagged.chain(&proof.keep_lease_names).map(String::as_str);
     let names = names.collect::<BTreeSet<_>>().into_iter();
     names.partition(|name| facts.leases.is_default(name))

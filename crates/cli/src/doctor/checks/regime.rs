@@ -11,22 +11,22 @@ use swimlet_api::v1;
 use swimlet_cluster::watches::regime::tolerates;
 use swimlet_verdict::Verdict;
 
-use super::super::Check;
-use super::super::facts::Facts;
 use super::heartbeats::{Heartbeats, Kubelet, SLOW_GRACE, SLOW_LEASE, is_default, is_raised};
 use super::leases::can_replace_leases;
 use super::name_list;
+use crate::doctor::Check;
+use crate::doctor::facts::Facts;
 use crate::text::{as_u64, count};
 
 const NAME: &str = "regime";
 const GUIDE: &str = "docs/operate/relaxed.md";
 const MANAGERS: &str = "on every kube-controller-manager";
-const NOT_READY: &str = "do not reduce Lease writes until the mode is enforce and heartbeat \
+const REQUESTS_NOT_READY: &str = "do not reduce Lease writes until the mode is enforce and heartbeat \
     requests work on every node with an agent";
-const NO_FLAGS: &str =
+const GRACE_UNKNOWN: &str =
     "do not reduce Lease writes: swimlet cannot read the controller managers' grace period";
 const MARKS_FAIL: &str = "do not reduce Lease writes while swimlet fails to mark a node";
-const NOT_NOTICED: &str = "do not reduce Lease writes until the leader has read the new grace \
+const LEADER_HAS_OLD_GRACE: &str = "do not reduce Lease writes until the leader has read the new grace \
     period, and has started the proof checks";
 const OLD_KUBELETS: &str = "a kubelet before 1.34 keeps the old duration in its Lease, so check the \
     configuration of any whose Lease you did not delete before you shorten the grace period";
@@ -63,7 +63,7 @@ pub(super) fn check(facts: &Facts, status: &v1::Status, heartbeats: &Heartbeats<
         };
         return Check::unknown(NAME, why);
     }
-    let reason = format!("{}: {}", stage(heartbeats), settings(heartbeats));
+    let reason = format!("{}: {}", stage(heartbeats), describe_settings(heartbeats));
     let forward = match (obstacle(facts, status, heartbeats), heartbeats.grace) {
         (None, Some(grace)) => step_forward(heartbeats, grace),
         (obstacle, _) => obstacle.map(str::to_owned),
@@ -79,14 +79,19 @@ pub(super) fn check(facts: &Facts, status: &v1::Status, heartbeats: &Heartbeats<
     }
 }
 
-/// Flaps that the leader has seen outrank the flags. The Leases as they are now outrank its samples.
+/// Checks for Leases that are too slow for the grace period. Flaps that the leader has seen take
+/// precedence over the flags, and the current Leases over the leader's samples.
 fn unsafe_leases(report: &v1::RegimeStatus, heartbeats: &Heartbeats<'_>) -> Option<Check> {
     let grace = heartbeats.grace.filter(|_| !heartbeats.is_external);
     // A node without a Lease may be virtual and report at any rate, so only its flaps count.
-    let too_slow = heartbeats
-        .names(|lease| lease.is_some() && grace.is_some_and(|grace| !tolerates(grace, lease)));
+    let too_slow = heartbeats.nodes_with_lease(|lease| {
+        lease.is_some() && grace.is_some_and(|grace| !tolerates(grace, lease))
+    });
     let is_listed = !heartbeats.kubelets.is_empty();
-    let is_restored = is_listed && heartbeats.names(|lease| !is_default(lease)).is_empty();
+    let is_restored = is_listed
+        && heartbeats
+            .nodes_with_lease(|lease| !is_default(lease))
+            .is_empty();
     let is_reported = report
         .unsafe_flaps
         .is_some_and(|flaps| !too_slow.is_empty() || !is_listed || (flaps > 0 && !is_restored));
@@ -94,39 +99,39 @@ fn unsafe_leases(report: &v1::RegimeStatus, heartbeats: &Heartbeats<'_>) -> Opti
     if !is_reported && (too_slow.is_empty() || report.eager_kubelets > 0) {
         return None;
     }
-    let mut found = format!(
+    let mut evidence = format!(
         "{} recently",
         count(report.unsafe_flaps.unwrap_or(0), "flap")
     );
     if is_listed {
-        found = format!("{found}; {}", settings(heartbeats));
+        evidence = format!("{evidence}; {}", describe_settings(heartbeats));
     }
     if !too_slow.is_empty() {
-        found = format!("{found}; too slow: {}", name_list(&too_slow));
+        evidence = format!("{evidence}; too slow: {}", name_list(&too_slow));
     }
     let mut steps = report.mend.clone();
-    let kubelets_back = "set nodeLeaseDurationSeconds: 40 on the kubelets, and restart them";
+    let restore_leases = "set nodeLeaseDurationSeconds: 40 on the kubelets, and restart them";
     if heartbeats.has_flags && is_listed {
-        let grace = if heartbeats.fit(SLOW_GRACE) {
+        let grace = if heartbeats.all_fit(SLOW_GRACE) {
             "3m"
         } else {
             "10m"
         };
         steps = vec![format!(
             "make sure that every kube-controller-manager runs with \
-             --node-monitor-grace-period={grace}. If you cannot do that right away, {kubelets_back}"
+             --node-monitor-grace-period={grace}. If you cannot do that right away, {restore_leases}"
         )];
     } else if steps.is_empty() {
-        steps.push(kubelets_back.to_owned());
+        steps.push(restore_leases.to_owned());
     }
     let reason = format!(
         "kubelets renew their Leases less often than kube-controller-manager expects, so healthy \
-         nodes flap or will flap ({found}). To fix it: {}",
+         nodes flap or will flap ({evidence}). To fix it: {}",
         steps.join("; then: ")
     );
     // The leader may only have estimated the grace period.
     let check = if is_reported || heartbeats.has_flags {
-        Check::broken(NAME, reason)
+        Check::failed(NAME, reason)
     } else {
         Check::warning(NAME, reason)
     };
@@ -144,12 +149,12 @@ fn is_slow(lease: Option<Duration>) -> bool {
 
 fn stage(heartbeats: &Heartbeats<'_>) -> &'static str {
     let has_long_lease = !heartbeats
-        .names(|lease| lease.is_some() && is_off(lease))
+        .nodes_with_lease(|lease| lease.is_some() && is_off(lease))
         .is_empty();
     let allows_none = heartbeats.grace.is_some_and(|grace| tolerates(grace, None));
-    if has_long_lease || (allows_none && !heartbeats.fit(SLOW_GRACE)) {
+    if has_long_lease || (allows_none && !heartbeats.all_fit(SLOW_GRACE)) {
         "Leases off"
-    } else if heartbeats.names(is_slow).is_empty() {
+    } else if heartbeats.nodes_with_lease(is_slow).is_empty() {
         "default Leases"
     } else {
         "slow Leases"
@@ -157,7 +162,7 @@ fn stage(heartbeats: &Heartbeats<'_>) -> &'static str {
 }
 
 /// Describes the Leases and the grace period.
-fn settings(heartbeats: &Heartbeats<'_>) -> String {
+fn describe_settings(heartbeats: &Heartbeats<'_>) -> String {
     let mut by_duration = BTreeMap::new();
     for lease in heartbeats
         .kubelets
@@ -171,7 +176,7 @@ fn settings(heartbeats: &Heartbeats<'_>) -> String {
     let shares = Vec::from_iter(shares).join(", ");
     let mut parts =
         Vec::from_iter((!shares.is_empty()).then(|| format!("the Lease lasts {shares}")));
-    let without = as_u64(heartbeats.names(|lease| lease.is_none()).len());
+    let without = as_u64(heartbeats.nodes_with_lease(|lease| lease.is_none()).len());
     parts.extend(
         (without > 0).then(|| format!("no Lease is renewed on {}", count(without, "node"))),
     );
@@ -183,42 +188,46 @@ fn settings(heartbeats: &Heartbeats<'_>) -> String {
     format!("{}, and the grace period is {grace}", parts.join(", "))
 }
 
-/// Returns what speaks against any step towards fewer Leases.
+/// Returns why no step towards fewer Lease writes is safe yet.
 fn obstacle(
     facts: &Facts,
     status: &v1::Status,
     heartbeats: &Heartbeats<'_>,
 ) -> Option<&'static str> {
-    let noticed = status.regime.grace_s;
-    let noticed = noticed.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    let leaders_grace = status.regime.grace_s;
+    let leaders_grace = leaders_grace.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
     if !heartbeats.is_grace_certain {
-        Some(NO_FLAGS)
+        Some(GRACE_UNKNOWN)
     } else if !can_replace_leases(facts, status) {
-        Some(NOT_READY)
+        Some(REQUESTS_NOT_READY)
     } else if facts
         .down
         .as_ref()
         .is_some_and(|down| down.failed_mark.is_some())
     {
         Some(MARKS_FAIL)
-    } else if heartbeats.grace.is_some_and(is_raised) && noticed.is_some_and(|old| !is_raised(old))
+    } else if heartbeats.grace.is_some_and(is_raised)
+        && leaders_grace.is_some_and(|grace| !is_raised(grace))
     {
-        Some(NOT_NOTICED)
+        Some(LEADER_HAS_OLD_GRACE)
     } else {
         None
     }
 }
 
 /// The nodes whose Lease matches, except those that must keep the default one.
-fn movable<'a>(heartbeats: &Heartbeats<'a>, matches: fn(Option<Duration>) -> bool) -> Vec<&'a str> {
+fn movable_nodes<'a>(
+    heartbeats: &Heartbeats<'a>,
+    matches: fn(Option<Duration>) -> bool,
+) -> Vec<&'a str> {
     let must_keep = |kubelet: &Kubelet<'_>| {
         kubelet.standing.is_some_and(|standing| {
             standing.keep_lease || standing.verdict == Verdict::Unmonitored.as_str()
         })
     };
     let kubelets = heartbeats.kubelets.iter();
-    let found = kubelets.filter(|kubelet| matches(kubelet.lease) && !must_keep(kubelet));
-    found.map(|kubelet| kubelet.node.name.as_str()).collect()
+    let movable = kubelets.filter(|kubelet| matches(kubelet.lease) && !must_keep(kubelet));
+    movable.map(|kubelet| kubelet.node.name.as_str()).collect()
 }
 
 fn step_forward(heartbeats: &Heartbeats<'_>, grace: Duration) -> Option<String> {
@@ -226,11 +235,11 @@ fn step_forward(heartbeats: &Heartbeats<'_>, grace: Duration) -> Option<String> 
         let (all, names) = (count(as_u64(nodes.len()), "node"), name_list(nodes));
         format!("now set nodeLeaseDurationSeconds: {seconds} on {all} ({names})")
     };
-    let has_slow = !heartbeats.names(is_slow).is_empty();
-    let has_off = !heartbeats.fit(SLOW_GRACE);
+    let has_slow = !heartbeats.nodes_with_lease(is_slow).is_empty();
+    let has_off = !heartbeats.all_fit(SLOW_GRACE);
     let switch = format!("{GUIDE}#switch-to-slow-leases");
     if tolerates(grace, None) && (has_slow || has_off) {
-        let nodes = movable(heartbeats, |lease| !is_off(lease));
+        let nodes = movable_nodes(heartbeats, |lease| !is_off(lease));
         let step = set_lease(86_400, &nodes);
         return (!nodes.is_empty())
             .then(|| format!("to turn the Leases off, {step}: {GUIDE}#turn-the-leases-off"));
@@ -243,7 +252,7 @@ fn step_forward(heartbeats: &Heartbeats<'_>, grace: Duration) -> Option<String> 
             "to switch to slow Leases, first set --node-monitor-grace-period=3m {MANAGERS}: {switch}"
         ));
     }
-    let nodes = movable(heartbeats, is_default);
+    let nodes = movable_nodes(heartbeats, is_default);
     if nodes.is_empty() {
         return has_slow.then(|| {
             format!("no further step is needed, as this is the recommended stage: {GUIDE}#choose-a-stage")
@@ -257,8 +266,8 @@ fn step_back(heartbeats: &Heartbeats<'_>) -> Option<String> {
     let is_above_slow = heartbeats.grace.is_some_and(|grace| tolerates(grace, None));
     let to_slow = format!("{GUIDE}#from-leases-off-to-slow-leases");
     let restore = format!("{GUIDE}#restore-the-default-leases");
-    let off = heartbeats.names(is_off);
-    let other = heartbeats.names(|lease| !is_default(lease));
+    let off = heartbeats.nodes_with_lease(is_off);
+    let not_default = heartbeats.nodes_with_lease(|lease| !is_default(lease));
     let kubelets_first = |seconds: u64, nodes: &[&str]| {
         let (all, names) = (count(as_u64(nodes.len()), "node"), name_list(nodes));
         format!(
@@ -269,13 +278,13 @@ fn step_back(heartbeats: &Heartbeats<'_>) -> Option<String> {
     if is_above_slow && !off.is_empty() {
         let step = kubelets_first(SLOW_LEASE.as_secs(), &off);
         Some(format!("to return to slow Leases, {step}: {to_slow}"))
-    } else if is_above_slow && !other.is_empty() {
+    } else if is_above_slow && !not_default.is_empty() {
         Some(format!(
             "to stay with slow Leases, which is recommended, now set \
              --node-monitor-grace-period=3m {MANAGERS}: {to_slow}"
         ))
-    } else if !other.is_empty() {
-        let step = kubelets_first(40, &other);
+    } else if !not_default.is_empty() {
+        let step = kubelets_first(40, &not_default);
         Some(format!("to restore the default Leases, {step}: {restore}"))
     } else {
         heartbeats.grace.is_some_and(is_raised).then(|| {

@@ -26,7 +26,7 @@ pub(super) fn checks(facts: &Facts) -> Vec<Check> {
             name_list(&reverts.overdue)
         );
         checks.push(
-            Check::broken("marks", reason).next("systemctl restart kubelet   # on these nodes"),
+            Check::failed("marks", reason).next("systemctl restart kubelet   # on these nodes"),
         );
     }
     checks

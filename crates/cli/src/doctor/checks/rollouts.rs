@@ -2,15 +2,16 @@
 
 use serde_json::json;
 
-use super::super::Check;
-use super::super::facts::Facts;
 use super::name_list;
+use crate::doctor::Check;
+use crate::doctor::facts::Facts;
 use crate::text::{as_u64, count};
 
 /// Returns one warning for each blocked DaemonSet, unless its new pods fail: see `pod startup`.
 pub(super) fn checks(facts: &Facts) -> impl Iterator<Item = Check> {
     let blocked = facts.blocked_rollouts.iter();
-    let blocked = blocked.filter(|it| !facts.workloads.has_failing_rollout(&it.daemon_set));
+    let blocked =
+        blocked.filter(|rollout| !facts.workloads.has_failing_rollout(&rollout.daemon_set));
     blocked.map(|rollout| {
         let reason = format!(
             "DaemonSet {} cannot update {}, because nodes that are not Ready use up its \

@@ -21,7 +21,7 @@ pub(super) fn checks(facts: &Facts) -> Vec<Check> {
     let deployments = facts.workloads.deployments.iter();
     let stalled = deployments.filter_map(|deployment| stalled_rollout(facts, deployment));
     let settings = [
-        pending(facts),
+        pending_changes(facts),
         overruled_mode(facts),
         enforcing_policies(facts),
     ];
@@ -38,7 +38,7 @@ fn statuses(facts: &Facts) -> impl Iterator<Item = &v1::Status> {
 
 /// Returns the variables that a new aggregator takes from the ConfigMap, with their values; `None`
 /// if that is not known.
-fn configured(facts: &Facts) -> Option<BTreeMap<&str, Option<&str>>> {
+fn configured_variables(facts: &Facts) -> Option<BTreeMap<&str, Option<&str>>> {
     let map = facts.workloads.config_map.as_ref()?;
     let data = map.data.as_ref()?;
     let mut deployments = facts.workloads.deployments.iter();
@@ -56,9 +56,9 @@ fn configured(facts: &Facts) -> Option<BTreeMap<&str, Option<&str>>> {
     Some(variables.collect())
 }
 
-fn pending(facts: &Facts) -> Option<Check> {
+fn pending_changes(facts: &Facts) -> Option<Check> {
     let mut differences = Vec::new();
-    for (variable, wanted) in configured(facts)? {
+    for (variable, wanted) in configured_variables(facts)? {
         let Some(key) = variable.strip_prefix("SWIMLET_") else {
             continue;
         };
@@ -105,7 +105,7 @@ fn pending(facts: &Facts) -> Option<Check> {
 }
 
 fn should_observe(facts: &Facts) -> bool {
-    configured(facts)
+    configured_variables(facts)
         .is_some_and(|variables| variables.get("SWIMLET_MODE") == Some(&Some("observe")))
 }
 
@@ -115,8 +115,8 @@ fn started_enforcing(status: &v1::Status) -> bool {
 
 /// Finds a Deployment that was patched to enforce, while the ConfigMap still has its default.
 fn overruled_mode(facts: &Facts) -> Option<Check> {
-    let status = facts.discovery.best()?;
-    let is_patched = !configured(facts)?.contains_key("SWIMLET_MODE")
+    let status = facts.discovery.best_status()?;
+    let is_patched = !configured_variables(facts)?.contains_key("SWIMLET_MODE")
         || status.settings["mode"]["source"] == "--mode";
     (is_patched && started_enforcing(status) && status.mode == "observe").then(|| {
         let reason = "the Deployment sets enforce mode, but swimlet only observes, because the ConfigMap does not";

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use swimlet_api::v1;
 
-use super::super::Check;
-use super::super::facts::Facts;
 use super::name_list;
+use crate::doctor::Check;
+use crate::doctor::facts::Facts;
 
 /// Returns no check unless every aggregator that responds is on a spot node.
 pub(super) fn check(facts: &Facts, status: &v1::Status) -> Option<Check> {

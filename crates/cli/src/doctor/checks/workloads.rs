@@ -1,9 +1,9 @@
 //! The checks for pods that the API server rejects, and for pods that do not run.
 
-use super::super::facts::Facts;
-use super::super::{Check, Health};
 use super::name_list;
+use crate::doctor::facts::Facts;
 use crate::doctor::pod_fault::Stage;
+use crate::doctor::{Check, Health};
 use crate::text::{as_u64, count};
 
 pub(super) const NAME: &str = "pod creation";
@@ -32,13 +32,16 @@ pub(super) fn checks(facts: &Facts) -> impl Iterator<Item = Check> {
 pub(super) fn startup(facts: &Facts) -> impl Iterator<Item = Check> {
     let workloads = facts.workloads.faulty_pods.iter();
     workloads.filter_map(|(workload, pods)| {
-        let pods = Vec::from_iter(pods.iter().filter(|it| it.fault.stage != Stage::Starting));
-        let worst = pods.iter().rev().max_by_key(|it| it.fault.stage)?;
-        let places = Vec::from_iter(pods.iter().map(|it| it.node.as_ref().unwrap_or(&it.name)));
+        let pods = Vec::from_iter(pods.iter().filter(|pod| pod.fault.stage != Stage::Starting));
+        let worst = pods.iter().rev().max_by_key(|pod| pod.fault.stage)?;
+        let nodes_or_pods = Vec::from_iter(
+            pods.iter()
+                .map(|pod| pod.node.as_ref().unwrap_or(&pod.name)),
+        );
         let reason = format!(
             "{} of {workload} cannot run: {}. {} has {}",
             count(as_u64(pods.len()), "pod"),
-            name_list(&places),
+            name_list(&nodes_or_pods),
             worst.name,
             worst.fault
         );

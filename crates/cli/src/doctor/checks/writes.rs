@@ -3,15 +3,15 @@
 use swimlet_cluster::Hold;
 use swimlet_verdict::Verdict;
 
-use super::super::super::status::{AGENTS_LEFT, agents_left, breakers};
-use super::super::super::text::{as_u64, count};
-use super::super::Check;
-use super::super::facts::Facts;
 use super::{APPLY, name_list};
+use crate::doctor::Check;
 use crate::doctor::admission::NODE_POLICY;
-use crate::doctor::election::cure;
+use crate::doctor::election::fix_for;
+use crate::doctor::facts::Facts;
 use crate::doctor::node_webhooks;
 use crate::enforcement::all_are_enforced;
+use crate::status::{AGENTS_SHUT_DOWN, breakers, most_agents_shut_down};
+use crate::text::{as_u64, count};
 use swimlet_api::v1;
 use swimlet_api::v1::live::FailedMark;
 
@@ -31,7 +31,7 @@ pub(super) fn pause_and_breakers(facts: &Facts, status: &v1::Status) -> Check {
     }
     if let Some(failed) = (facts.down.as_ref()).and_then(|down| down.failed_mark.as_ref()) {
         let reason = format!("swimlet cannot mark {}: {}", failed.node, failed.error);
-        return Check::broken(name, reason).next(cure_for_marks(facts, failed));
+        return Check::failed(name, reason).next(fix_for_failed_mark(facts, failed));
     }
     let tripped = breakers(status, |_| true);
     if !tripped.is_empty() {
@@ -51,9 +51,10 @@ pub(super) fn pause_and_breakers(facts: &Facts, status: &v1::Status) -> Check {
         );
         return Check::warning(name, reason).next(next);
     }
-    if agents_left(status) {
+    if most_agents_shut_down(status) {
         let daemonset = format!("kubectl -n {} get daemonset swimlet-agent", facts.namespace);
-        return Check::warning(name, format!("not restricted, but {AGENTS_LEFT}")).next(daemonset);
+        return Check::warning(name, format!("not restricted, but {AGENTS_SHUT_DOWN}"))
+            .next(daemonset);
     }
     let Some(unmarked) = unmarked(facts, status) else {
         return Check::unknown(name, "no aggregator returned which nodes await a mark");
@@ -69,28 +70,29 @@ pub(super) fn pause_and_breakers(facts: &Facts, status: &v1::Status) -> Check {
     Check::warning(name, reason).next(facts.explain_command(first))
 }
 
-/// swimlet's own policy admits every mark, unless a mutating webhook has changed it.
-fn cure_for_marks(facts: &Facts, failed: &FailedMark) -> String {
-    let names = |part: &str| failed.error.contains(part);
-    if names("webhook") || names(NODE_POLICY) {
+/// Returns the next step for a rejected mark. swimlet's own policy admits every mark, unless a
+/// mutating webhook has changed it.
+fn fix_for_failed_mark(facts: &Facts, failed: &FailedMark) -> String {
+    let mentions = |part: &str| failed.error.contains(part);
+    if mentions("webhook") || mentions(NODE_POLICY) {
         node_webhooks::exemption(&facts.namespace)
-    } else if names("AdmissionPolicy") {
+    } else if mentions("AdmissionPolicy") {
         "exempt the ServiceAccount swimlet-aggregator from that policy".to_owned()
     } else {
-        cure(&failed.error, &facts.namespace, APPLY)
+        fix_for(&failed.error, &facts.namespace, APPLY)
             .unwrap_or_else(|| facts.explain_command(&failed.node))
     }
 }
 
-/// Returns the nodes that are down and not marked, unless observe mode or a node mark delay is why.
+/// Returns the nodes that are down and not marked, unless observe mode or a node mark delay explains that.
 fn unmarked<'a>(facts: &'a Facts, status: &v1::Status) -> Option<Vec<&'a str>> {
     let down = facts.down.as_ref()?;
     let may_observe = !all_are_enforced(status);
     let is_intended = |node: &v1::Standing| {
-        let is_decided = Verdict::WRITTEN
+        let has_marking_verdict = Verdict::WRITTEN
             .iter()
-            .any(|it| it.as_str() == node.verdict);
-        node.node_mark_in_ms.is_some() || (is_decided && may_observe)
+            .any(|verdict| verdict.as_str() == node.verdict);
+        node.node_mark_in_ms.is_some() || (has_marking_verdict && may_observe)
     };
     let nodes = facts.verdicts.as_ref()?.nodes.iter();
     let nodes = nodes.filter(|node| down.unmarked.contains(&node.name) && !is_intended(node));

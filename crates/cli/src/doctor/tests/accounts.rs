@@ -28,7 +28,7 @@ fn first_finding(facts: &Facts) -> Check {
 #[test]
 fn an_account_that_is_younger_than_its_pods_is_named_until_their_tokens_are_renewed() {
     let words = ["younger than their pods: swimlet-aggregator"];
-    finds(NAME, Health::Warning, &words, |facts| {
+    assert_only_finding(NAME, Health::Warning, &words, |facts| {
         account_of_age(facts, 3)
     });
     for minutes in [61, 24 * 60] {
@@ -51,7 +51,7 @@ fn an_account_that_is_younger_than_its_pods_is_named_until_their_tokens_are_rene
 #[test]
 fn a_deleted_account_is_named() {
     let words = ["deleted: swimlet-aggregator"];
-    finds(NAME, Health::Failed, &words, |facts| {
+    assert_only_finding(NAME, Health::Failed, &words, |facts| {
         account_of_age(facts, 3);
         facts.accounts.created = Some([].into());
     });
@@ -67,7 +67,7 @@ fn a_missing_binding_is_named_once_a_request_is_denied() {
     let check = first_finding(&facts);
     assert!(check.reason.ends_with("missing: ClusterRoleBinding a"));
 
-    // The cure is the same for a user who may not read bindings.
+    // The fix is the same for a user who may not read bindings.
     facts.accounts.missing_bindings.clear();
     let unnamed = first_finding(&facts);
     assert_eq!(unnamed.reason.matches("tokenreviews").count(), 1);

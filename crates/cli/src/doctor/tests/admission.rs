@@ -51,11 +51,13 @@ fn cluster(
     })
 }
 
-async fn examine(cluster: &Cluster, mode: &str, name: &str) -> Option<Check> {
+async fn run_check(cluster: &Cluster, mode: &str, name: &str) -> Option<Check> {
     let mut facts = healthy();
     status(&mut facts, 0).mode = mode.to_owned();
     facts.admission = Admission::gather(cluster).await.transpose();
-    checks::all(&facts).into_iter().find(|it| it.name == name)
+    checks::all(&facts)
+        .into_iter()
+        .find(|check| check.name == name)
 }
 
 #[tokio::test]
@@ -70,7 +72,7 @@ async fn the_dry_run_raises_the_toleration_that_the_leader_would() {
             assert_eq!(patched, agent(&after));
             server::ok(&patched)
         });
-        let check = examine(&cluster, "observe", DRY_RUN).await.unwrap();
+        let check = run_check(&cluster, "observe", DRY_RUN).await.unwrap();
         assert_eq!(check.health, Health::Ok, "{check:?}");
     }
 }
@@ -93,7 +95,7 @@ async fn a_request_that_admission_denies_or_reverts_is_a_warning() {
     ];
     for (toleration, admit, words) in cases {
         let cluster = cluster(agent(&[toleration]), json!([]), admit);
-        let check = examine(&cluster, "enforce", DRY_RUN).await.unwrap();
+        let check = run_check(&cluster, "enforce", DRY_RUN).await.unwrap();
         assert_eq!(check.health, Health::Warning, "{check:?}");
         assert!(check.reason.contains(words), "{check:?}");
         assert!(check.reason.contains("swimlet-system/agent"), "{check:?}");
@@ -106,10 +108,10 @@ async fn a_dry_run_that_cannot_impersonate_is_reported_only_in_observe_mode() {
     let denied = |_| server::refusal(403, r#"User "jo" cannot impersonate resource"#);
     let mut cluster = cluster(agent(&[keyed(0)]), json!([]), denied);
     for words in ["cannot check: your account", "without --as"] {
-        let check = examine(&cluster, "observe", DRY_RUN).await.unwrap();
+        let check = run_check(&cluster, "observe", DRY_RUN).await.unwrap();
         assert_eq!(check.health, Health::Unknown);
         assert!(check.reason.contains(words), "{check:?}");
-        assert_eq!(examine(&cluster, "enforce", DRY_RUN).await, None);
+        assert_eq!(run_check(&cluster, "enforce", DRY_RUN).await, None);
         cluster.impersonates = true;
     }
 }
@@ -127,7 +129,7 @@ async fn webhook(pointer: &str, value: Value) -> Check {
     });
     *webhook.pointer_mut(pointer).unwrap() = value;
     let cluster = cluster(agent(&[]), json!([webhook]), |pod| server::ok(&pod));
-    examine(&cluster, "enforce", "webhooks").await.unwrap()
+    run_check(&cluster, "enforce", "webhooks").await.unwrap()
 }
 
 #[tokio::test]
@@ -192,14 +194,14 @@ async fn a_webhook_on_the_status_of_nodes_is_named_until_it_exempts_swimlet() {
         let webhooks = node_webhooks::gather(&cluster).await;
         assert_eq!(webhooks == ["c/w"], is_named, "{resource} if {condition}");
     }
-    finds("node webhooks", Health::Warning, &["c/w"], |facts| {
+    assert_only_finding("node webhooks", Health::Warning, &["c/w"], |facts| {
         facts.node_webhooks = vec!["c/w".to_owned()];
     });
 }
 
 #[test]
-fn a_failed_mark_is_quoted_with_its_cure() {
-    for (error, cure) in [
+fn a_failed_mark_is_quoted_with_its_fix() {
+    for (error, fix) in [
         ("ValidatingAdmissionPolicy 'swimlet-nodes'", "not-swimlet"),
         ("failed calling webhook", "not-swimlet"),
         ("ValidatingAdmissionPolicy 'other'", "from that policy"),
@@ -213,6 +215,6 @@ fn a_failed_mark_is_quoted_with_its_cure() {
         let check = checks.iter().find(|check| check.name == "writes").unwrap();
         assert_eq!(check.health, Health::Failed);
         assert_eq!(check.reason, format!("swimlet cannot mark n1: {error}"));
-        assert!(check.next.as_ref().unwrap().contains(cure), "{check:?}");
+        assert!(check.next.as_ref().unwrap().contains(fix), "{check:?}");
     }
 }

@@ -18,13 +18,15 @@ fn pod(name: &str, tolerations: &[Value]) -> Value {
 }
 
 /// The finding in observe mode, and whether `doctor` still advises enforce mode.
-async fn examine(cluster: &Cluster) -> (Check, bool) {
+async fn run_check(cluster: &Cluster) -> (Check, bool) {
     let mut facts = healthy();
     status(&mut facts, 0).mode = "observe".to_owned();
     facts.brief_outages = BriefOutages::gather(cluster, &facts.discovery).await;
     let mut checks = checks::all(&facts);
     let advises = checks.pop().unwrap().next.is_some();
-    let check = checks.into_iter().find(|it| it.name == "brief outages");
+    let check = checks
+        .into_iter()
+        .find(|check| check.name == "brief outages");
     (check.unwrap(), advises)
 }
 
@@ -58,9 +60,9 @@ async fn the_first_matching_toleration_decides_and_none_evicts_at_once() {
         pod("e", &[json!({ "key": KEY, "value": "other" })]),
         pod("f", &[json!({ "key": "other", "operator": "Exists" })]),
     ];
-    let (check, advises) = examine(&server::listing(pods[..4].to_vec())).await;
+    let (check, advises) = run_check(&server::listing(pods[..4].to_vec())).await;
     assert_eq!((check.health, advises), (Health::Ok, true), "{check:?}");
-    let (check, advises) = examine(&server::listing(pods)).await;
+    let (check, advises) = run_check(&server::listing(pods)).await;
     assert_eq!((check.health, advises), (Health::Warning, false));
     let names = "under 60 s: ns/a, ns/b, ns/c, ns/d, ns/e, ns/f. ";
     assert!(check.reason.contains(names), "{check:?}");
@@ -80,7 +82,7 @@ async fn longhorn_is_found_whatever_its_tolerations() {
         labelled("share", json!({ "longhorn.io/component": "share-manager" })),
         labelled("web", json!({ "app": "web" })),
     ];
-    let (check, _) = examine(&server::listing(pods)).await;
+    let (check, _) = run_check(&server::listing(pods)).await;
     assert_eq!(check.health, Health::Warning);
     assert!(check.reason.starts_with("Longhorn"), "{check:?}");
     assert!(
@@ -115,7 +117,7 @@ async fn under_a_policy(mode: &str, selectors: &str, pods: Vec<Value>) -> Option
     facts.brief_outages = BriefOutages::gather(&cluster, &facts.discovery).await;
     checks::all(&facts)
         .into_iter()
-        .find(|it| it.name == "brief outages")
+        .find(|check| check.name == "brief outages")
 }
 
 #[tokio::test]
@@ -184,7 +186,7 @@ async fn reading_150_000_pods_takes_300_requests_and_keeps_one_name_per_workload
             r#"{{"metadata":{{"namespace":"ns","name":"{workload}-{index}","generateName":"{workload}-"}},"spec":{{}}}}"#
         )
     });
-    let (check, _) = examine(&cluster).await;
+    let (check, _) = run_check(&cluster).await;
     let names = ": ns/osd-149999, ns/web-0 and 149998 more. ";
     assert!(check.reason.contains(names), "{check:?}");
     let sizes = sizes.lock().unwrap();
@@ -199,7 +201,7 @@ async fn large_pages_travel_compressed_and_ten_pods_are_named() {
         pod["status"] = json!({ "message": "what replicas have in common ".repeat(40) });
         pod.to_string()
     });
-    let (check, _) = examine(&cluster).await;
+    let (check, _) = run_check(&cluster).await;
     assert!(check.reason.contains("ns/p9 and 490 more"), "{check:?}");
     let bytes: usize = sizes.lock().unwrap().iter().sum();
     assert!(bytes < 100_000, "{bytes} bytes for 600 kB of pods");
@@ -213,7 +215,7 @@ async fn compressed_pages_are_each_read_once() {
         pod["metadata"]["labels"] = json!({ "continue": "0" });
         pod.to_string()
     });
-    let (check, _) = examine(&cluster).await;
+    let (check, _) = run_check(&cluster).await;
     assert!(check.reason.contains("none of 1500 pods"), "{check:?}");
     assert_eq!(sizes.lock().unwrap().len(), 4, "one guess is discarded");
 }
@@ -221,7 +223,7 @@ async fn compressed_pages_are_each_read_once() {
 #[tokio::test]
 async fn pods_that_were_not_read_do_not_pass() {
     let forbidden = server::cluster(|_, _| server::refusal(403, "cannot list resource pods"));
-    let (check, advises) = examine(&forbidden).await;
+    let (check, advises) = run_check(&forbidden).await;
     assert_eq!((check.health, advises), (Health::Unknown, false));
     let reason = "cannot check the pods of all namespaces: forbidden: cannot list resource pods";
     assert_eq!(check.reason, reason);
@@ -232,7 +234,7 @@ async fn pods_that_were_not_read_do_not_pass() {
         }
         server::page(request, 600, |_| pod("p", &[toleration(300)]).to_string())
     });
-    let (check, _) = examine(&expired).await;
+    let (check, _) = run_check(&expired).await;
     assert_eq!(check.health, Health::Unknown);
     assert!(check.reason.contains("the first 500 pods"), "{check:?}");
 }

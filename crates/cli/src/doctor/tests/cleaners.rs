@@ -24,7 +24,7 @@ fn enabled(change: impl FnOnce(&mut Cleaners)) -> impl FnOnce(&mut Facts) {
 fn a_cleaner_that_cannot_work_is_named_with_its_cause() {
     assert_eq!(findings(enabled(|_| {})), []);
     let warns = |words: &[&str], change: fn(&mut Cleaners)| {
-        finds(
+        assert_only_finding(
             "connection cleaner",
             Health::Warning,
             words,
@@ -37,10 +37,10 @@ fn a_cleaner_that_cannot_work_is_named_with_its_cause() {
         "on node-3: it has reached an aggregator before",
         "check UDP 10277",
     ];
-    warns(&causes, |it| {
-        it.connected.truncate(1);
-        it.connected[0].problem = Some("no CONFIG_INET_DIAG_DESTROY".to_owned());
-        it.pods[1].1 = PodState::NotRunning("not a shared mount".to_owned());
+    warns(&causes, |cleaners| {
+        cleaners.connected.truncate(1);
+        cleaners.connected[0].problem = Some("no CONFIG_INET_DIAG_DESTROY".to_owned());
+        cleaners.pods[1].1 = PodState::NotRunning("not a shared mount".to_owned());
     });
     // Only the nodes with a client of the API server can see this.
     warns(
@@ -53,9 +53,14 @@ fn a_cleaner_that_cannot_work_is_named_with_its_cause() {
             cleaners.connected[1].problem = Some(SERVICES_OUTSIDE_CONNTRACK.to_owned());
         },
     );
-    warns(&["no cleaner pod runs"], |it| *it = Cleaners::default());
-    warns(&["netnsDir"], |it| {
-        it.connected.iter_mut().for_each(|it| it.sees_pods = false);
+    warns(&["no cleaner pod runs"], |cleaners| {
+        *cleaners = Cleaners::default()
+    });
+    warns(&["netnsDir"], |cleaners| {
+        cleaners
+            .connected
+            .iter_mut()
+            .for_each(|cleaner| cleaner.sees_pods = false);
     });
 }
 

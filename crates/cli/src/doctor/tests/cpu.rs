@@ -22,14 +22,14 @@ async fn a_limit_that_throttles_a_member_is_reported_with_its_origin() {
         json!({ "containers": [{ "name": "helper", "resources": limit }, { "name": "swimlet" }] });
     let cpu = "cpu, memory limit for container swimlet; cpu limit for container helper";
     let other = "cpu request for container swimlet; memory limit for container swimlet";
-    for (component, spec, defaulted, cure) in [
+    for (component, spec, defaulted, fix) in [
         ("agent", &own, cpu, "A LimitRange set it"),
         ("agent", &own, other, "agent.resources"),
         ("aggregator", &whole_pod, other, "aggregator.resources"),
     ] {
         let workloads = two_pods(component, spec, defaulted).await;
         let found = format!("50m on 2 {component} pods");
-        finds("CPU", Health::Warning, &[&found, cure], |facts| {
+        assert_only_finding("CPU", Health::Warning, &[&found, fix], |facts| {
             facts.workloads = workloads;
         });
     }

@@ -14,9 +14,9 @@ fn a_missing_endpoint_permission_is_named_with_what_is_lost() {
     let missing = json!(["patch endpointslices.discovery.k8s.io"]);
     let words = ["patch endpointslices", "stay in their Services"];
     let name = "endpoints";
-    finds(name, Health::Warning, &words, reported(true, &missing));
+    assert_only_finding(name, Health::Warning, &words, reported(true, &missing));
     let unchecked = reported(true, &Value::Null);
-    finds(name, Health::Unknown, &["cannot check"], unchecked);
+    assert_only_finding(name, Health::Unknown, &["cannot check"], unchecked);
     assert_eq!(findings(reported(true, &json!([]))), []);
     // A managed cluster loses nothing.
     assert_eq!(findings(reported(false, &missing)), []);

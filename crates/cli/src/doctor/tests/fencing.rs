@@ -45,15 +45,23 @@ fn forbidden() -> Unreadable {
 fn nothing_is_printed_without_fencing() {
     let none: [String; 0] = [];
     assert_eq!(reasons(|_| ()), none);
-    assert_eq!(reasons(|it| only_policy(it).spec.fencing = None), none);
-    assert_eq!(reasons(|it| it.fencing.fences = Err(forbidden())), none);
+    assert_eq!(
+        reasons(|facts| only_policy(facts).spec.fencing = None),
+        none
+    );
+    assert_eq!(
+        reasons(|facts| facts.fencing.fences = Err(forbidden())),
+        none
+    );
 }
 
 #[test]
 fn a_missing_permission_to_delete_nodes_is_named() {
     let is_named = |forbidden| {
-        let reasons = reasons(|it| device_check(it).node_deletion_forbidden = forbidden);
-        reasons.iter().any(|it| it.contains("may not delete Nodes"))
+        let reasons = reasons(|facts| device_check(facts).node_deletion_forbidden = forbidden);
+        reasons
+            .iter()
+            .any(|reason| reason.contains("may not delete Nodes"))
     };
     assert!(is_named(true) && !is_named(false));
 }
@@ -79,20 +87,21 @@ fn working_fencing_has_no_finding() {
 #[test]
 fn the_limit_of_a_method_is_shown() {
     let warning = json!({"method": "vm", "reason": "Suspended", "message": "it may resume"});
-    let reasons =
-        reasons(|it| device_check(it).warnings = vec![serde_json::from_value(warning).unwrap()]);
+    let reasons = reasons(|facts| {
+        device_check(facts).warnings = vec![serde_json::from_value(warning).unwrap()]
+    });
     assert_eq!(reasons[2], "db: vm has a limit: it may resume");
 }
 
 #[test]
 fn a_fencer_that_is_missing_alone_or_not_leading_is_found() {
-    finds("fencer", Health::Failed, &["no fencer pod"], |facts| {
+    assert_only_finding("fencer", Health::Failed, &["no fencer pod"], |facts| {
         enable(facts).pods = Ok(Vec::new());
     });
-    finds("fencer", Health::Failed, &["renews the Lease"], |facts| {
+    assert_only_finding("fencer", Health::Failed, &["renews the Lease"], |facts| {
         enable(facts).leader = Ok(None);
     });
-    finds(
+    assert_only_finding(
         "fencer",
         Health::Warning,
         &["1 of 2", "no standby"],
@@ -100,7 +109,7 @@ fn a_fencer_that_is_missing_alone_or_not_leading_is_found() {
             enable(facts).pods = Ok(vec![true, false]);
         },
     );
-    finds("fencer", Health::Failed, &["no fence ends"], |facts| {
+    assert_only_finding("fencer", Health::Failed, &["no fence ends"], |facts| {
         let released = fence("node-4", "Released", Reason::AwaitingReturn, None);
         facts.fencing.fences = Ok(vec![released]);
     });
@@ -110,16 +119,16 @@ fn a_fencer_that_is_missing_alone_or_not_leading_is_found() {
 fn failing_devices_are_found_and_unchecked_ones_do_not_pass() {
     let name = "fence devices";
     let words = ["db: 1 device", "bmc of node-3 (Unauthorized)", "password"];
-    finds(name, Health::Warning, &words, |facts| {
+    assert_only_finding(name, Health::Warning, &words, |facts| {
         *only_policy(facts) = policy("db", &json!([wrong_password("node-3")]));
     });
-    finds(name, Health::Unknown, &["has not checked"], |facts| {
+    assert_only_finding(name, Health::Unknown, &["has not checked"], |facts| {
         device_check(facts).observed_generation = 1;
     });
-    finds(name, Health::Unknown, &["no device was"], |facts| {
+    assert_only_finding(name, Health::Unknown, &["no device was"], |facts| {
         device_check(facts).healthy_devices = 0;
     });
-    finds(name, Health::Unknown, &["3 h ago"], |facts| {
+    assert_only_finding(name, Health::Unknown, &["3 h ago"], |facts| {
         device_check(facts).last_check_time.0 = now() - SignedDuration::from_hours(3);
     });
 }
@@ -132,7 +141,7 @@ fn fences_that_are_stalled_or_stuck_in_a_short_step_are_found() {
         ("Releasing", Reason::ProvenOff),
     ] {
         let words = ["1 fence stalled: node-5", reason.message()];
-        finds("fences", Health::Failed, &words, |facts| {
+        assert_only_finding("fences", Health::Failed, &words, |facts| {
             enable(facts).fences = Ok(vec![
                 fence("node-4", "Pending", Reason::WouldRelease, None),
                 fence("node-5", phase, reason, None),
@@ -145,7 +154,7 @@ fn fences_that_are_stalled_or_stuck_in_a_short_step_are_found() {
 fn a_taint_without_a_fence_is_found_even_without_the_crds() {
     let ended = fence("node-4", "Completed", Reason::Returned, None);
     for fences in [Vec::new(), vec![ended]] {
-        finds("fence taints", Health::Warning, &["node-4"], |facts| {
+        assert_only_finding("fence taints", Health::Warning, &["node-4"], |facts| {
             facts.fencing.fences = Ok(fences);
             facts.nodes.as_mut().unwrap()[3].fenced = true;
         });
@@ -155,14 +164,14 @@ fn a_taint_without_a_fence_is_found_even_without_the_crds() {
 #[test]
 fn a_missing_permission_is_named() {
     let words = ["not allowed to list nodefences.swimlet.dev", "swimlet-cli"];
-    finds("fencing", Health::Unknown, &words, |facts| {
+    assert_only_finding("fencing", Health::Unknown, &words, |facts| {
         enable(facts).fences = Err(forbidden());
         status(facts, 0).policies = vec![v1::Policy {
             nodes: 6,
             ..v1::Policy::default()
         }];
     });
-    finds("fencer", Health::Unknown, &["not allowed"], |facts| {
+    assert_only_finding("fencer", Health::Unknown, &["not allowed"], |facts| {
         enable(facts).leader = Err(forbidden());
     });
 }
@@ -183,7 +192,7 @@ async fn a_drain_condition_is_stale_only_without_a_cordon() {
     let nodes = facts::nodes(&cluster).await.unwrap();
     let add = |facts: &mut Facts| facts.nodes.as_mut().unwrap().extend(nodes.clone());
     assert_eq!(findings(add), []);
-    finds(
+    assert_only_finding(
         "drain conditions",
         Health::Warning,
         &["cordon: a, b. "],

@@ -6,7 +6,7 @@ use super::*;
 
 /// The check in observe mode, with Kueue's controller from `image` and a topology-aware pod on
 /// `job_node`. With `has_policy`, the node `slow` has the delay.
-async fn examine(image: &str, job_node: Option<&str>, has_policy: bool) -> Check {
+async fn run_check(image: &str, job_node: Option<&str>, has_policy: bool) -> Check {
     let labels =
         json!({ "app.kubernetes.io/name": "kueue", "control-plane": "controller-manager" });
     let containers = json!([{ "name": "proxy", "image": "proxy:v0.13.1" }, { "name": "manager", "image": image }]);
@@ -53,7 +53,7 @@ async fn kueue_is_named_from_0_12_to_0_18_or_if_its_version_is_unknown() {
         ("registry.k8s.io/kueue/kueue:v1.15.0", None),
         ("mirror:5000/kueue@sha256:0a", Some("version unknown")),
     ] {
-        let check = examine(image, None, false).await;
+        let check = run_check(image, None, false).await;
         assert_eq!(
             check.health == Health::Warning,
             version.is_some(),
@@ -75,7 +75,7 @@ async fn the_delay_counts_on_the_nodes_of_the_workloads_not_of_the_controller() 
         (Some("fast"), Health::Warning),
     ] {
         assert_eq!(
-            examine("kueue:v0.17.2", node, true).await.health,
+            run_check("kueue:v0.17.2", node, true).await.health,
             health,
             "{node:?}"
         );

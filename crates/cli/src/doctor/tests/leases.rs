@@ -64,7 +64,7 @@ fn check(
 }
 
 #[track_caller]
-fn says(check: Option<Check>, health: Health, words: &[&str]) {
+fn assert_check(check: Option<Check>, health: Health, words: &[&str]) {
     let check = check.unwrap();
     let text = format!("{} {}", check.reason, check.next.unwrap_or_default());
     assert_eq!(check.health, health, "{text}");
@@ -74,7 +74,7 @@ fn says(check: Option<Check>, health: Health, words: &[&str]) {
 }
 
 #[test]
-fn each_stage_gets_its_next_step_and_the_way_back() {
+fn each_stage_gets_its_next_step_and_its_rollback() {
     let (flag, lease) = ("--node-monitor-grace-period", "nodeLeaseDurationSeconds:");
     for (leases, grace, stage, forward, back) in [
         (
@@ -128,21 +128,21 @@ fn each_stage_gets_its_next_step_and_the_way_back() {
         ),
     ] {
         let found = check("regime", &leases.map(Some), grace, |_| ());
-        says(found, Health::Ok, &[stage, &forward, &back]);
+        assert_check(found, Health::Ok, &[stage, &forward, &back]);
     }
     let keeps_its_lease = check("regime", &[Some(200), Some(40)], 180, |facts| {
         facts.verdicts.as_mut().unwrap().nodes[1].keep_lease = true;
     });
-    says(keeps_its_lease, Health::Ok, &["no further step"]);
+    assert_check(keeps_its_lease, Health::Ok, &["no further step"]);
     let old_kubelet = check("regime", &[Some(40)], 180, |facts| {
         requests(status(facts, 0)).unsupported = 1;
     });
-    says(old_kubelet, Health::Ok, &["before 1.34"]);
+    assert_check(old_kubelet, Health::Ok, &["before 1.34"]);
     // Aggregators of 0.3.0 read the flags every ten minutes.
     let leader_lags = check("regime", &[Some(40)], 180, |facts| {
         status(facts, 0).regime.grace_s = Some(50.0);
     });
-    says(leader_lags, Health::Ok, &["do not reduce", "proof checks"]);
+    assert_check(leader_lags, Health::Ok, &["do not reduce", "proof checks"]);
 }
 
 /// How the second node differs from a working one.
@@ -232,27 +232,27 @@ fn flaps_outrank_the_flags_and_the_leases_outrank_the_leaders_samples() {
             status(facts, 0).regime.unsafe_flaps = flaps
         })
     };
-    says(
+    assert_check(
         reported(&[Some(200)], 50, None),
         Health::Failed,
         &["node-1", "period=3m"],
     );
-    says(
+    assert_check(
         reported(&[Some(DAY)], 180, None),
         Health::Failed,
         &["period=10m"],
     );
-    says(
+    assert_check(
         reported(&[Some(DAY)], 600, Some(28)),
         Health::Failed,
         &["28 flaps", "period=10m"],
     );
-    says(
+    assert_check(
         reported(&[Some(200)], 180, Some(0)),
         Health::Ok,
         &["slow Leases"],
     );
-    says(
+    assert_check(
         reported(&[Some(40)], 50, Some(28)),
         Health::Ok,
         &["default Leases"],
@@ -263,8 +263,8 @@ fn flaps_outrank_the_flags_and_the_leases_outrank_the_leaders_samples() {
         (regime.grace_s, regime.unsafe_flaps) = (None, Some(2));
         regime.mend = vec!["first".to_owned(), "second".to_owned()];
     });
-    says(managed, Health::Failed, &["first; then: second", "2 flaps"]);
-    finds("regime", Health::Warning, &["4 kubelets report"], |facts| {
+    assert_check(managed, Health::Failed, &["first; then: second", "2 flaps"]);
+    assert_only_finding("regime", Health::Warning, &["4 kubelets report"], |facts| {
         status(facts, 0).regime.eager_kubelets = 4;
     });
 }
@@ -282,7 +282,7 @@ fn longer_leases_are_advised_by_the_leaders_grace_period_only_if_it_has_just_rea
             let regime = &mut status(facts, 0).regime;
             (regime.because, regime.next) = (because.to_owned(), "done".to_owned());
         });
-        says(found, Health::Ok, &["according to the leader", advice]);
+        assert_check(found, Health::Ok, &["according to the leader", advice]);
     }
 }
 
@@ -296,7 +296,7 @@ fn longer_leases_are_not_advised_while_a_request_or_a_mark_fails() {
         };
         facts.verdicts.as_mut().unwrap().nodes[1].heartbeat_request = Some(request);
     });
-    says(
+    assert_check(
         request_fails,
         Health::Ok,
         &["do not reduce", "requests work"],
@@ -305,11 +305,11 @@ fn longer_leases_are_not_advised_while_a_request_or_a_mark_fails() {
         let failed = serde_json::from_value(json!({ "node": "node-2", "error": "denied" }));
         facts.down.as_mut().unwrap().failed_mark = Some(failed.unwrap());
     });
-    says(mark_fails, Health::Ok, &["do not reduce", "fails to mark"]);
+    assert_check(mark_fails, Health::Ok, &["do not reduce", "fails to mark"]);
 }
 
 #[tokio::test]
-async fn what_may_not_be_read_is_unknown() {
+async fn a_forbidden_read_makes_the_check_unknown() {
     let forbidden = LeaseFacts::gather(&server::cluster(|_, _| server::refusal(403, "no"))).await;
     let found = findings(|facts| {
         facts.leases = forbidden;
@@ -332,13 +332,13 @@ fn an_upgrade_that_would_undo_a_setting_is_reported_beforehand() {
     };
     assert_eq!(stored((40, 50), (40, 50)), None);
     assert_eq!(check("kubeadm", &[Some(200)], 180, |_| ()), None);
-    says(
+    assert_check(
         stored((200, 180), (200, 180)),
         Health::Ok,
         &["node-2, unless you pass --patches"],
     );
     for pair in [(200, 180), (DAY, 600), (40, 180)] {
-        says(stored(pair, pair), Health::Ok, &["an upgrade keeps"]);
+        assert_check(stored(pair, pair), Health::Ok, &["an upgrade keeps"]);
     }
     for (live, maps, words, flaps) in [
         (
@@ -364,7 +364,7 @@ fn an_upgrade_that_would_undo_a_setting_is_reported_beforehand() {
             flaps,
             "{found:?}"
         );
-        says(found, Health::Warning, &["an upgrade would", words]);
+        assert_check(found, Health::Warning, &["an upgrade would", words]);
     }
 }
 
@@ -439,7 +439,7 @@ fn an_overdue_heartbeat_is_named_with_the_time_until_kubernetes_marks_the_node()
         (slow, 300, None, "check the controller manager"),
     ] {
         let found = overdue(stage, silent_s, asked_s, |_| ());
-        says(found, Health::Warning, &["1 Ready node", "node-2", mark]);
+        assert_check(found, Health::Warning, &["1 Ready node", "node-2", mark]);
     }
     // One missed renewal, the longest regular gap, a recent request, and a heartbeat after it.
     for (stage, silent_s, asked_s) in [

@@ -22,14 +22,17 @@ fn no_check_passes_on_an_empty_set() {
     ] {
         assert!(names.contains(&name), "{name} passed: {found:#?}");
     }
-    finds("kubelet ports", Health::Unknown, &["no kubelet"], |facts| {
+    assert_only_finding("kubelet ports", Health::Unknown, &["no kubelet"], |facts| {
         status(facts, 0).mesh.ports = 0;
     });
     let found = findings(|facts| {
         facts.discovery.aggregators.clear();
         facts.agents = Some((0, 0));
     });
-    assert!(found.iter().any(|it| it.0 == "agents"), "{found:#?}");
+    assert!(
+        found.iter().any(|(name, ..)| *name == "agents"),
+        "{found:#?}"
+    );
 }
 
 #[test]
@@ -44,7 +47,7 @@ fn nodes_that_cannot_be_checked_are_named() {
         status(facts, 0).mesh.kubelets = Some(reaching(6));
     });
     assert_eq!(on_one_of_their_addresses, []);
-    finds(
+    assert_only_finding(
         "kubelet ports",
         Health::Warning,
         &["5 of 6", "node-4"],
@@ -55,7 +58,7 @@ fn nodes_that_cannot_be_checked_are_named() {
             });
         },
     );
-    finds(
+    assert_only_finding(
         "kubelet ports",
         Health::Warning,
         &["ExternalIP", "node-4"],
@@ -82,7 +85,7 @@ fn a_receive_buffer_is_reported_if_it_is_small_for_the_cluster() {
     assert_eq!(findings(cluster(277, 212_992)), []);
     assert_eq!(findings(cluster(20_000, 4 << 20)), []);
     let words = ["208 KiB", "hosts: node-3"];
-    finds(
+    assert_only_finding(
         "receive buffers",
         Health::Warning,
         &words,
@@ -108,7 +111,7 @@ fn a_blocked_mesh_is_reported_with_its_ports() {
         ("Alive", 60_000),
     ] {
         let words = ["1 node Ready", "node-4", "UDP 10270 and 10271"];
-        finds("agents", Health::Warning, &words, node(verdict, ms, true));
+        assert_only_finding("agents", Health::Warning, &words, node(verdict, ms, true));
         assert_eq!(findings(node(verdict, ms, false)), []);
     }
 }

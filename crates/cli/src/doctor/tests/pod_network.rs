@@ -38,21 +38,21 @@ fn a_broken_node_fails_and_a_broken_pair_warns() {
             ..Finding::default()
         };
         let broken = monitored(|pods| pods.findings.push(finding));
-        finds("pod network", health, &["the summary", words], broken);
+        assert_only_finding("pod network", health, &["the summary", words], broken);
     }
 }
 
 #[test]
 fn silent_and_relayed_pods_are_named() {
     let silent = monitored(|pods| pods.silent.push("node-4".to_owned()));
-    finds(
+    assert_only_finding(
         "probe pods",
         Health::Warning,
         &["no report from node-4"],
         silent,
     );
     let relayed = monitored(|pods| pods.relayed.push("node-5".to_owned()));
-    finds("probe pods", Health::Warning, &["node-5", "agent"], relayed);
+    assert_only_finding("probe pods", Health::Warning, &["node-5", "agent"], relayed);
 }
 
 #[test]
@@ -61,8 +61,8 @@ fn no_check_passes_without_data() {
     assert_eq!(findings(no_pods).len(), 2);
     assert_eq!(findings(monitored(|pods| pods.reporting = 0)).len(), 2);
     let no_probes = monitored(|pods| pods.paths.zones.clear());
-    finds("pod network", Health::Unknown, &["probes"], no_probes);
-    finds("pod network", Health::Unknown, &["timed out"], |facts| {
+    assert_only_finding("pod network", Health::Unknown, &["probes"], no_probes);
+    assert_only_finding("pod network", Health::Unknown, &["timed out"], |facts| {
         facts.pod_network = Some(Err("timed out".to_owned()));
     });
 }

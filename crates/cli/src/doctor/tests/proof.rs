@@ -20,7 +20,9 @@ fn the_proof_check_is_shown_only_where_leases_do_not_suffice() {
     let shown = |passing| {
         let mut facts = healthy();
         proof(&mut facts).passing = passing;
-        let check = checks::all(&facts).into_iter().find(|it| it.name == NAME);
+        let check = checks::all(&facts)
+            .into_iter()
+            .find(|check| check.name == NAME);
         check.map(|check| check.health)
     };
     assert_eq!((shown(0), shown(6)), (None, Some(Health::Ok)));
@@ -29,16 +31,16 @@ fn the_proof_check_is_shown_only_where_leases_do_not_suffice() {
 #[test]
 fn nodes_that_must_keep_their_lease_are_named() {
     let words = ["never passed on 1", "1 node must keep", "node-4"];
-    finds(NAME, Health::Warning, &words, |facts| {
+    assert_only_finding(NAME, Health::Warning, &words, |facts| {
         facts.leases.by_node.remove("node-4");
         let proof = proof(facts);
         (proof.never_passed, proof.keep_lease) = (1, 1);
         proof.keep_lease_names = vec!["node-4".to_owned()];
     });
-    finds(NAME, Health::Warning, &["5 of 6", "fails on 1"], |facts| {
+    assert_only_finding(NAME, Health::Warning, &["5 of 6", "fails on 1"], |facts| {
         proof(facts).failing = 1;
     });
-    finds(NAME, Health::Warning, &["restart daemonset"], |facts| {
+    assert_only_finding(NAME, Health::Warning, &["restart daemonset"], |facts| {
         let proof = proof(facts);
         (proof.passing, proof.failing) = (0, 6);
     });
@@ -62,7 +64,7 @@ async fn with_leases(regime: &str, cluster: &Cluster) -> Check {
     (second.name, second.keep_lease) = ("node-5".to_owned(), true);
     facts.leases = LeaseFacts::gather(cluster).await;
     let mut checks = checks::all(&facts).into_iter();
-    checks.find(|it| it.name == NAME).unwrap()
+    checks.find(|check| check.name == NAME).unwrap()
 }
 
 /// `node-4` has the default Lease, and `node-5` one of this duration and age in seconds.
@@ -100,21 +102,21 @@ async fn a_node_is_no_longer_named_once_its_lease_is_restored() {
 
 #[test]
 fn a_shared_cause_is_reported_under_any_lease_setting() {
-    finds("shared cause", Health::Failed, &["4 nodes"], |facts| {
+    assert_only_finding("shared cause", Health::Failed, &["4 nodes"], |facts| {
         status(facts, 0).shared_cause = Some(4);
     });
 }
 
 #[test]
 fn a_pool_at_its_limit_causes_a_warning_that_names_max_marked() {
-    finds("writes", Health::Warning, &["maxMarked"], |facts| {
+    assert_only_finding("writes", Health::Warning, &["maxMarked"], |facts| {
         status(facts, 0).brakes = vec!["share".to_owned()];
     });
 }
 
 #[test]
 fn the_shutdown_of_most_agents_is_reported_as_a_warning_and_not_as_a_restriction() {
-    finds("writes", Health::Warning, &["not restricted"], |facts| {
+    assert_only_finding("writes", Health::Warning, &["not restricted"], |facts| {
         status(facts, 0).brakes = vec!["covered-by-none".to_owned()];
     });
 }
@@ -166,7 +168,7 @@ fn each_failing_check_is_named_with_its_nodes() {
 }
 
 #[test]
-fn a_node_that_has_lost_its_runtime_is_not_told_to_keep_its_lease() {
+fn a_node_that_has_lost_its_runtime_gets_no_advice_to_keep_its_lease() {
     for (verdict, suspected) in [("Withheld", false), ("Left", false), ("Alive", true)] {
         let mut facts = healthy();
         let proof = proof(&mut facts);

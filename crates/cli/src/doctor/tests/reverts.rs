@@ -5,7 +5,7 @@ use serde_json::{from_value, json};
 use super::*;
 
 #[test]
-fn one_aggregators_finding_is_reported_with_its_cure() {
+fn one_aggregators_finding_is_reported_with_its_fix() {
     for (response, name, health, words) in [
         (
             json!({"etcd_rolled_back": true}),
@@ -20,7 +20,7 @@ fn one_aggregators_finding_is_reported_with_its_cure() {
             "node-4. Restart the kubelet",
         ),
     ] {
-        finds(name, health, &[words], |facts| {
+        assert_only_finding(name, health, &[words], |facts| {
             facts.reverts = vec![Err("404".to_owned())];
             facts
                 .reverts

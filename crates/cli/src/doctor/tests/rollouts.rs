@@ -27,7 +27,7 @@ fn rollout(limit: &Value, updated: i32, desired: i32, stranded: &[Pod]) -> Optio
 fn a_blocked_rollout_is_reported_with_its_node() {
     let blocked = rollout(&json!("5%"), 0, 6, &[pod(AGENT, "node-6", true)]);
     let words = [AGENT, "5 more pods", ": node-6.", "back to 5%"];
-    finds("rollout", Health::Warning, &words, |facts| {
+    assert_only_finding("rollout", Health::Warning, &words, |facts| {
         facts.blocked_rollouts.extend(blocked);
     });
 }
@@ -45,7 +45,7 @@ fn a_rollout_is_blocked_only_if_down_nodes_use_up_its_limit_while_others_wait() 
         (json!(1), 0, 6, vec![pod("other", "a", true)], None),
         (json!(0), 0, 6, vec![old()], None),
     ] {
-        let found = rollout(&limit, updated, desired, &stranded).map(|it| it.needed);
+        let found = rollout(&limit, updated, desired, &stranded).map(|blocked| blocked.needed);
         assert_eq!(found, needed, "{limit}, {updated} of {desired}");
     }
 }

@@ -52,7 +52,7 @@ fn a_changed_or_removed_setting_is_reported() {
         ),
         (json!({"mode": "enforce"}), "yet: profile=(default) on"),
     ] {
-        finds("settings", Health::Warning, &[text], |facts| {
+        assert_only_finding("settings", Health::Warning, &[text], |facts| {
             configure(facts, &data, "enforce")
         });
     }

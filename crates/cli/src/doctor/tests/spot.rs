@@ -17,7 +17,7 @@ fn one_aggregator_on_an_on_demand_node_is_enough() {
     };
     assert_eq!(findings(on_spot(2)), []);
     let words = ["node-1, node-2, node-3", "waits 600 s"];
-    finds("spot nodes", Health::Warning, &words, on_spot(3));
+    assert_only_finding("spot nodes", Health::Warning, &words, on_spot(3));
 }
 
 #[tokio::test]

@@ -35,7 +35,7 @@ async fn the_newest_event_is_quoted_only_while_pods_are_missing() {
     ];
     for (scheduled, health) in [(0, Health::Failed), (5, Health::Warning)] {
         let workloads = with_agents(scheduled).await;
-        finds("pod creation", health, &quoted, |facts| {
+        assert_only_finding("pod creation", health, &quoted, |facts| {
             facts.workloads = workloads
         });
     }

@@ -76,10 +76,10 @@ async fn a_client_that_is_rejected_or_evicted_is_left_out() {
         ),
         ((3.0, evicted), "Evicted: disk\n\nThe drill is complete"),
     ] {
-        let drilled = Outage { client, ..ENFORCED }.drill().await.unwrap();
-        assert_eq!(drilled.ending, Ending::Complete);
-        drilled.assert_times(NewRequests, &[7.4], 0.15);
-        let text = drilled.text;
+        let outcome = Outage { client, ..ENFORCED }.drill().await.unwrap();
+        assert_eq!(outcome.ending, Ending::Complete);
+        outcome.assert_times(NewRequests, &[7.4], 0.15);
+        let text = outcome.text;
         assert!(
             text.contains(&format!("Left out     the client on a: {words}")),
             "{text}"

@@ -4,16 +4,16 @@ use super::*;
 
 const PROXY: &str = "kube-proxy";
 
-impl World {
+impl MockCluster {
     /// `a1`, `b1` and `c1` are control-plane nodes, and `a1` leads the controller managers.
     fn with_control_plane(&self) -> Self {
         let role = json!({ "node-role.kubernetes.io/control-plane": "" });
-        let world = self.with("status.settings.mark-endpoints.value", "true");
-        let world = world.with("aggregators.0.spec.nodeName", "c2");
+        let mock = self.with("status.settings.mark-endpoints.value", "true");
+        let mock = mock.with("aggregators.0.spec.nodeName", "c2");
         let with_role =
-            |world: Self, index| world.with(&format!("nodes.{index}.metadata.labels"), &role);
-        let world = [0, 2, 4].into_iter().fold(world, with_role);
-        (world.with("leases", json!([]))).with_lease("kube-controller-manager")
+            |mock: Self, index| mock.with(&format!("nodes.{index}.metadata.labels"), &role);
+        let mock = [0, 2, 4].into_iter().fold(mock, with_role);
+        (mock.with("leases", json!([]))).with_lease("kube-controller-manager")
     }
 
     fn with_lease(&self, name: &str) -> Self {
@@ -43,45 +43,42 @@ impl World {
 
 #[tokio::test]
 async fn endpoints_wait_for_a_new_controller_manager_only_if_swimlet_cannot_mark_them() {
-    let world = World::new().with_control_plane();
-    let world = world
+    let mock = MockCluster::new().with_control_plane();
+    let mock = mock
         .with_kube_proxy("https://api.example")
         .with_pings("2", "3");
-    assert_eq!(world.new_requests("a2").await, [Timed(50), Timed(5)]);
-    assert_eq!(world.new_requests("a1").await, [Timed(65), Timed(7)]);
-    let world = world.with("status.settings", json!({}));
-    assert_eq!(world.new_requests("a1").await, [Timed(65), Timed(17)]);
-    assert_eq!(world.new_requests("b1").await, [Timed(50), Timed(6)]);
+    assert_eq!(mock.new_requests("a2").await, [Timed(50), Timed(5)]);
+    assert_eq!(mock.new_requests("a1").await, [Timed(65), Timed(7)]);
+    let mock = mock.with("status.settings", json!({}));
+    assert_eq!(mock.new_requests("a1").await, [Timed(65), Timed(17)]);
+    assert_eq!(mock.new_requests("b1").await, [Timed(50), Timed(6)]);
 }
 
 #[tokio::test]
 async fn kube_proxy_behind_a_shared_address_needs_short_pings() {
-    let world = World::new().with_control_plane();
-    let world = world.with_kube_proxy("https://api.example:6443");
-    assert_eq!(world.outages(PROXY).await, Some([Timed(65), Timed(46)]));
-    assert_eq!(world.new_requests("a2").await, [Timed(50), Timed(5)]);
+    let mock = MockCluster::new().with_control_plane();
+    let mock = mock.with_kube_proxy("https://api.example:6443");
+    assert_eq!(mock.outages(PROXY).await, Some([Timed(65), Timed(46)]));
+    assert_eq!(mock.new_requests("a2").await, [Timed(50), Timed(5)]);
     let rows = "2 nodes Kubernetes alone: 50 s; with swimlet: 5 s (as for a2) \
                 2 nodes Kubernetes alone: 50 s; with swimlet: 46 s (as for b1) 1 node";
-    assert!(world.text().await.contains(rows));
-    let command = world.kube_proxy_command().await.unwrap();
+    assert!(mock.text().await.contains(rows));
+    let command = mock.kube_proxy_command().await.unwrap();
     assert!(command.ends_with("SECONDS=2 HTTP2_PING_TIMEOUT_SECONDS=3"));
-    assert_eq!(
-        world.with_cleaner("enforce").swimlet(PROXY).await,
-        Timed(46)
-    );
+    assert_eq!(mock.with_cleaner("enforce").swimlet(PROXY).await, Timed(46));
 
-    let short = world.with_pings("2", "3");
+    let short = mock.with_pings("2", "3");
     assert_eq!(short.outages(PROXY).await, None);
     assert_eq!(short.new_requests("a1").await[1], Timed(7));
     let floating = short.with_lease("plndr-cp-lock");
     assert_eq!(floating.new_requests("a1").await[1], Timed(16));
     for (idle, timeout, seconds) in [("0", "3", 1_021), ("x", "3", 34), ("2", "0", 18)] {
-        let world = world.with_pings(idle, timeout);
-        assert_eq!(world.swimlet(PROXY).await, Timed(seconds));
+        let mock = mock.with_pings(idle, timeout);
+        assert_eq!(mock.swimlet(PROXY).await, Timed(seconds));
     }
 
-    let large = (0..100).fold(world, |world, index| {
-        world.with("nodes.+", object(&format!("w{index}"), json!({})))
+    let large = (0..100).fold(mock, |mock, index| {
+        mock.with("nodes.+", object(&format!("w{index}"), json!({})))
     });
     let command = large.kube_proxy_command().await.unwrap();
     assert!(command.ends_with("SECONDS=5 HTTP2_PING_TIMEOUT_SECONDS=10"));
@@ -89,24 +86,24 @@ async fn kube_proxy_behind_a_shared_address_needs_short_pings() {
 
 #[tokio::test]
 async fn other_routes_of_kube_proxy_get_other_advice() {
-    let world = World::new().with_control_plane();
+    let mock = MockCluster::new().with_control_plane();
     for server in ["https://localhost:6443", "https://[::1]:6443"] {
-        let local = world.with_kube_proxy(server);
+        let local = mock.with_kube_proxy(server);
         assert!(local.kube_proxy_command().await.is_some());
         assert_eq!(local.with_cleaner("enforce").outages(PROXY).await, None);
     }
     let address = json!([{ "type": "InternalIP", "address": "10.0.0.3" }]);
-    let fixed = world.with_kube_proxy("https://10.0.0.3:6443");
+    let fixed = mock.with_kube_proxy("https://10.0.0.3:6443");
     let fixed = fixed.with("nodes.2.status.addresses", address);
     let found = fixed.find(Scope::AnyNode, PROXY).await.unwrap();
     assert_eq!(found.outages.swimlet, UntilNodeReturns);
     assert_eq!((found.node.as_deref(), found.command), (Some("b1"), None));
 
-    let shared = world.with_kube_proxy("https://api.example");
+    let shared = mock.with_kube_proxy("https://api.example");
     let no_pods = json!({ "observedGeneration": 2, "desiredNumberScheduled": 0 });
     let disabled = shared.with("kube-proxy.status", no_pods);
     assert_eq!(disabled.outages(PROXY).await, None);
-    let managed = World::new().with_kube_proxy("https://api.example");
+    let managed = MockCluster::new().with_kube_proxy("https://api.example");
     assert_eq!(managed.outages(PROXY).await, None);
     let text = shared.with("kube-proxy-config", 403).text().await;
     assert!(text.contains("not allowed to get ConfigMap kube-proxy"));
@@ -114,22 +111,22 @@ async fn other_routes_of_kube_proxy_get_other_advice() {
 
 #[tokio::test]
 async fn an_unknown_proxy_gets_no_time_for_the_loss_of_an_api_server() {
-    let absent = World::new().with_control_plane();
+    let absent = MockCluster::new().with_control_plane();
     let known = absent
         .with_kube_proxy("https://api.example")
         .with_pings("2", "3");
     assert!(!known.text().await.contains("not known"));
     let mut cilium = pod("DaemonSet", "cilium", "b2");
     cilium["metadata"]["labels"]["k8s-app"] = json!("cilium");
-    for (world, why) in [
+    for (mock, why) in [
         (absent, "as kubeadm"),
         (known.with("kube-proxy-config", 404), "as kubeadm"),
         (known.with(PROXY, 403), "not allowed to get DaemonSet"),
         (known.with("pods.+", cilium), "because Cilium"),
     ] {
-        assert_eq!(world.new_requests("a1").await, [DependsOnProxy; 2], "{why}");
-        assert_eq!(world.new_requests("a2").await, [Timed(50), Timed(5)]);
-        let text = world.text().await;
+        assert_eq!(mock.new_requests("a1").await, [DependsOnProxy; 2], "{why}");
+        assert_eq!(mock.new_requests("a2").await, [Timed(50), Timed(5)]);
+        let text = mock.text().await;
         let row = "3 nodes not known here; run `swimlet drill` (as for a1)";
         assert!(text.contains(row) && text.contains(why), "{text}");
         assert!(!text.contains("Not checked"), "the exit code stays 0");

@@ -5,13 +5,13 @@ use super::*;
 const JOB: &str = "Job ns/train";
 
 /// A Job with this many pods on `a1`. The API server would set the replacement policy.
-fn job(pods: usize, mut spec: Value) -> World {
+fn job(pods: usize, mut spec: Value) -> MockCluster {
     if spec.get("podFailurePolicy").is_some() {
         spec["podReplacementPolicy"] = json!("Failed");
     }
-    let world = World::new().with("jobs", [object("train", spec)]);
-    (0..pods).fold(world, |world, _| {
-        world.with("pods.+", pod("batch/v1/Job", "train", "a1"))
+    let mock = MockCluster::new().with("jobs", [object("train", spec)]);
+    (0..pods).fold(mock, |mock, _| {
+        mock.with("pods.+", pod("batch/v1/Job", "train", "a1"))
     })
 }
 
@@ -61,9 +61,9 @@ async fn a_job_recovers_as_its_controller_allows() {
             Cause::Operator,
         ),
     ] {
-        let world = job(pods, spec.clone());
-        assert_eq!(world.swimlet(JOB).await, marked, "{spec}");
-        let found = world.fenced().find(Scope::AnyNode, JOB).await.unwrap();
+        let mock = job(pods, spec.clone());
+        assert_eq!(mock.swimlet(JOB).await, marked, "{spec}");
+        let found = mock.fenced().find(Scope::AnyNode, JOB).await.unwrap();
         let found = (found.outages.swimlet, found.reason);
         assert_eq!(found, (fenced, reason), "{spec}");
     }
@@ -71,19 +71,19 @@ async fn a_job_recovers_as_its_controller_allows() {
 
 #[tokio::test]
 async fn earlier_failures_count_and_an_owner_may_restart_a_failed_job() {
-    let world = job(1, json!({})).with("jobs.0.status.failed", 6);
-    assert_eq!(world.swimlet(JOB).await, UntilOperatorActs);
+    let mock = job(1, json!({})).with("jobs.0.status.failed", 6);
+    assert_eq!(mock.swimlet(JOB).await, UntilOperatorActs);
     let owner = json!([{ "kind": "JobSet", "name": "set", "controller": true }]);
-    let owned = world.with("jobs.0.metadata.ownerReferences", owner);
+    let owned = mock.with("jobs.0.metadata.ownerReferences", owner);
     assert_eq!(owned.swimlet(JOB).await, DependsOnOperator);
 }
 
 #[tokio::test]
 async fn an_indexed_job_is_down_once_it_loses_one_pod() {
     for (mode, partial) in [("Indexed", false), ("NonIndexed", true)] {
-        let world = job(1, json!({ "completionMode": mode }));
-        let world = world.with("pods.+", pod("batch/v1/Job", "train", "b1"));
-        let found = world.find(Scope::AnyNode, JOB).await.unwrap();
+        let mock = job(1, json!({ "completionMode": mode }));
+        let mock = mock.with("pods.+", pod("batch/v1/Job", "train", "b1"));
+        let found = mock.find(Scope::AnyNode, JOB).await.unwrap();
         assert_eq!((found.partial, found.command), (partial, None));
     }
 }
@@ -91,12 +91,12 @@ async fn an_indexed_job_is_down_once_it_loses_one_pod() {
 #[tokio::test]
 async fn only_a_cluster_that_runs_jobs_needs_the_permission_to_list_them() {
     for (pods, unread) in [(0, 0), (1, 1)] {
-        let world = job(pods, json!({})).with("jobs", 403);
-        let report = world.report(Scope::AnyNode).await.unwrap();
+        let mock = job(pods, json!({})).with("jobs", 403);
+        let report = mock.report(Scope::AnyNode).await.unwrap();
         assert_eq!(report.not_checked.len(), unread);
     }
-    let world = job(1, json!({})).with("jobs", 403);
-    assert_eq!(world.outages(JOB).await, Some([NotChecked; 2]));
+    let mock = job(1, json!({})).with("jobs", 403);
+    assert_eq!(mock.outages(JOB).await, Some([NotChecked; 2]));
 }
 
 #[tokio::test]
@@ -106,11 +106,11 @@ async fn only_built_in_controllers_get_a_number() {
         ("apps.kruise.io/v1beta1/StatefulSet", DependsOnOperator),
         ("kubevirt.io/v1/VirtualMachineInstance", UntilOperatorActs),
     ] {
-        let world = World::new().with("pods.+", pod(owner, "app", "a1"));
+        let mock = MockCluster::new().with("pods.+", pod(owner, "app", "a1"));
         let name = format!("{} ns/app", owner.rsplit('/').next().unwrap());
-        assert_eq!(world.outages(&name).await, Some([unfenced; 2]));
-        assert_eq!(world.fenced().swimlet(&name).await, DependsOnOperator);
-        let report = world.report(Scope::AnyNode).await.unwrap();
+        assert_eq!(mock.outages(&name).await, Some([unfenced; 2]));
+        assert_eq!(mock.fenced().swimlet(&name).await, DependsOnOperator);
+        let report = mock.report(Scope::AnyNode).await.unwrap();
         assert!(report.not_checked.is_empty(), "the exit code stays 0");
     }
     assert_eq!(json!(DependsOnOperator), json!(NotChecked));
@@ -124,10 +124,10 @@ async fn a_pod_that_belongs_to_its_node_is_listed_only_if_it_has_clients() {
         ("gpu", pod("DaemonSet", "gpu", "b2")),
         ("collector-b2", pinned),
     ] {
-        let world = World::new().with("pods.+", pod);
-        assert!(!world.text().await.contains(app));
+        let mock = MockCluster::new().with("pods.+", pod);
+        assert!(!mock.text().await.contains(app));
         let service = object("front", json!({ "selector": { "app": app } }));
-        assert!(world.with("services", [service]).text().await.contains(app));
+        assert!(mock.with("services", [service]).text().await.contains(app));
     }
 }
 
@@ -135,14 +135,14 @@ async fn a_pod_that_belongs_to_its_node_is_listed_only_if_it_has_clients() {
 async fn a_cloud_controllers_taint_ends_no_mark_delay() {
     let methods = "nodelivenesspolicies.0.spec.fencing.methods";
     let cloud = json!({ "name": "cloud", "type": "CloudShutdownTaint" });
-    let both = World::new()
+    let both = MockCluster::new()
         .fenced()
         .with("status.settings.wait-for-node-selectors.value", "app=db")
         .with(&format!("{methods}.+"), &cloud);
     assert_eq!(both.swimlet(DB).await, Timed(8));
     let uncovered = both.with(&format!("{methods}.0.redfish.targets.0.node"), "a2");
-    for world in [both.with(methods, [cloud]), uncovered] {
-        assert_eq!(world.new_requests("a1").await[1], Timed(40));
-        assert_eq!(world.swimlet(DB).await, Timed(48));
+    for mock in [both.with(methods, [cloud]), uncovered] {
+        assert_eq!(mock.new_requests("a1").await[1], Timed(40));
+        assert_eq!(mock.swimlet(DB).await, Timed(48));
     }
 }

@@ -7,7 +7,7 @@ async fn a_healthy_cluster_has_nothing_to_change() {
     let selector = json!({ "app": "db" });
     let peers =
         json!({ "selector": selector, "publishNotReadyAddresses": true, "clusterIP": "None" });
-    let world = World::new()
+    let mock = MockCluster::new()
         .with("pods.0.spec.nodeName", "a2")
         .with("pods.+", pod("ReplicaSet", "web", "b1"))
         .with("pods.1", pod("ReplicaSet", "db", "a2"))
@@ -15,15 +15,15 @@ async fn a_healthy_cluster_has_nothing_to_change() {
         .with("services", [object("peers", peers)])
         .with("aggregators.+", object("b", json!({ "nodeName": "c2" })))
         .with_cleaner("enforce");
-    let text = world.text().await;
+    let text = mock.text().await;
     let start = "Single points of failure, worst first Found nothing to change, within";
     assert!(text.starts_with(start), "{text}");
-    let balanced = world.with("services.0.spec.clusterIP", "10.0.0.9");
+    let balanced = mock.with("services.0.spec.clusterIP", "10.0.0.9");
     assert!(balanced.text().await.contains("Service ns/peers"));
 }
 
 #[tokio::test]
-async fn what_takes_down_more_comes_first() {
+async fn findings_with_a_larger_blast_radius_come_first() {
     let mut dns = pod("ReplicaSet", "dns", "b1");
     let mut service = object(
         "dns",
@@ -35,14 +35,14 @@ async fn what_takes_down_more_comes_first() {
     let front = json!({ "selector": { "app": "ingress" }, "type": "LoadBalancer" });
     let mut proxy = pod("ReplicaSet", "proxy", "b1");
     proxy["spec"]["containers"] = json!([{ "ports": [{ "hostPort": 443 }] }]);
-    let world = World::new()
+    let mock = MockCluster::new()
         .with_webhook("DELETE", "pods")
         .with("services.+", service)
         .with("services.+", object("front", front))
         .with("pods.+", dns)
         .with("pods.+", proxy)
         .with("pods.+", pod("ReplicaSet", "ingress", "b1"));
-    let findings = world.report(Scope::AnyNode).await.unwrap().findings;
+    let findings = mock.report(Scope::AnyNode).await.unwrap().findings;
     let names = Vec::from_iter(findings.iter().map(|finding| &finding.workload));
     let expected = [
         "Deployment kube-system/dns",
@@ -55,7 +55,7 @@ async fn what_takes_down_more_comes_first() {
         "Open connections",
     ];
     assert_eq!(names, expected);
-    let text = world.text().await;
+    let text = mock.text().await;
     let affects =
         "webhook, and so the replacement of pods Deployment ns/web (until an operator acts)";
     assert!(text.contains(affects) && !text.contains(HOOK), "{text}");
@@ -63,10 +63,10 @@ async fn what_takes_down_more_comes_first() {
 
 #[tokio::test]
 async fn findings_that_read_the_same_share_an_entry() {
-    let world = (10..50).fold(World::new(), |world, index| {
-        world.with("pods.+", pod("ReplicaSet", &format!("app-{index}"), "b1"))
+    let mock = (10..50).fold(MockCluster::new(), |mock, index| {
+        mock.with("pods.+", pod("ReplicaSet", &format!("app-{index}"), "b1"))
     });
-    let text = world.text().await;
+    let text = mock.text().await;
     assert_eq!(text.matches(" Cause ").count(), 3, "{text}");
     assert!(text.contains("Likewise Deployment ns/app-11 (on b1)"));
     assert!(text.contains("ns/app-20 (on b1) and 30 more"), "{text}");
@@ -74,10 +74,10 @@ async fn findings_that_read_the_same_share_an_entry() {
 
 #[tokio::test]
 async fn a_webhook_that_adds_a_few_seconds_does_not_hide_the_cause() {
-    let world = World::new().with_webhook("CREATE", "pods");
-    let world = world.with("pods.+", pod("ReplicaSet", "xray", "b1"));
-    assert_eq!(world.swimlet(WEB).await, Timed(316));
-    let text = world.text().await;
+    let mock = MockCluster::new().with_webhook("CREATE", "pods");
+    let mock = mock.with("pods.+", pod("ReplicaSet", "xray", "b1"));
+    assert_eq!(mock.swimlet(WEB).await, Timed(316));
+    let text = mock.text().await;
     assert!(text.contains("patch deployment/web"), "{text}");
     assert!(text.contains("Likewise Deployment ns/xray"), "{text}");
 }
@@ -85,18 +85,18 @@ async fn a_webhook_that_adds_a_few_seconds_does_not_hide_the_cause() {
 #[tokio::test]
 async fn the_loss_of_the_control_plane_is_one_entry() {
     let role = json!({ "node-role.kubernetes.io/control-plane": "" });
-    let world = World::new().with("nodes.0.metadata.labels", role);
-    let text = world.text().await;
+    let mock = MockCluster::new().with("nodes.0.metadata.labels", role);
+    let text = mock.text().await;
     let affects = "Affects Deployment ns/web StatefulSet ns/db Cause no majority";
     assert!(text.contains(affects), "{text}");
     assert_eq!(text.matches("no majority").count(), 1);
 }
 
 /// The text, without line breaks, and the JSON output.
-async fn output(world: &World, arguments: &[&str]) -> (String, Value) {
+async fn output(mock: &MockCluster, arguments: &[&str]) -> (String, Value) {
     let flags = command().get_matches_from([&["impact"], arguments].concat());
     let options = Options::parse(&flags);
-    let expected = Expectation::gather(&world.cluster(), &options)
+    let expected = Expectation::gather(&mock.cluster(), &options)
         .await
         .unwrap();
     let text = expected.page().plain();
@@ -113,7 +113,7 @@ async fn an_assumption_is_printed_only_where_it_applies_or_is_unknown() {
     let role = json!({ "node-role.kubernetes.io/control-plane": "" });
     let old = "v1.30.3";
     // None of these concerns `a1`.
-    let world = World::new()
+    let mock = MockCluster::new()
         .with("managers", [object("manager", spec)])
         .with("nodes.1.status.nodeInfo.kubeletVersion", old)
         .with("nodes.2.metadata.labels", &role)
@@ -121,8 +121,8 @@ async fn an_assumption_is_printed_only_where_it_applies_or_is_unknown() {
         .with("nodes.4.metadata.labels", &role)
         .with("status.settings.wait-for-node-selectors.value", "app=pg")
         .with("pods.+", pod("StatefulSet", "pg", "a2"));
-    let (brief, document) = output(&world, &["a1"]).await;
-    let (all, _) = output(&world, &["a1", "--assumptions"]).await;
+    let (brief, document) = output(&mock, &["a1"]).await;
+    let (all, _) = output(&mock, &["a1", "--assumptions"]).await;
     let assumptions = document["assumptions"].as_array().unwrap();
     let printed = |text: &str| {
         let is_printed = |assumption: &&Value| text.contains(assumption.as_str().unwrap());
@@ -135,7 +135,7 @@ async fn an_assumption_is_printed_only_where_it_applies_or_is_unknown() {
     );
     assert!(brief.contains("--assumptions lists") && !all.contains("--assumptions"));
 
-    let observed = world.with("status.mode", "observe");
+    let observed = mock.with("status.mode", "observe");
     let hooked = observed.with_webhook("UPDATE", "pods");
     assert!(
         !output(&observed, &["a1"])
@@ -146,25 +146,25 @@ async fn an_assumption_is_printed_only_where_it_applies_or_is_unknown() {
     for (changed, words) in [
         (observed, "is in observe mode"),
         (hooked, "Without heartbeat requests"),
-        (world.with("status.paused", "upgrade"), "is paused"),
+        (mock.with("status.paused", "upgrade"), "is paused"),
         (
-            world.with("pods.2.spec.nodeName", "a1"),
+            mock.with("pods.2.spec.nodeName", "a1"),
             "a database's pod waits",
         ),
         (
-            world.with("nodes.0.status.nodeInfo.kubeletVersion", old),
+            mock.with("nodes.0.status.nodeInfo.kubeletVersion", old),
             "the kubelet cannot be asked",
         ),
         (
-            world.with("managers", json!([])),
+            mock.with("managers", json!([])),
             "grace period is not visible",
         ),
         (
-            world.with("nodes.0.metadata.labels", &role),
+            mock.with("nodes.0.metadata.labels", &role),
             "leaves a dead API server is not known",
         ),
         (
-            world.with("pods.2.metadata.labels.k8s-app", "cilium"),
+            mock.with("pods.2.metadata.labels.k8s-app", "cilium"),
             "On Cilium",
         ),
     ] {

@@ -19,7 +19,7 @@ use crate::cluster::{API_TIMEOUT, Cluster, Response};
 use crate::text::as_u64;
 
 /// Objects per page: about 5 MB of JSON for pods, and 20 MB for Nodes with many images.
-const PAGE: usize = 500;
+const PAGE_SIZE: usize = 500;
 /// The largest page after decompression.
 const PAGE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// The start of a page, with room for the longest continue token.
@@ -28,7 +28,7 @@ const HEAD_BYTES: usize = 1_024;
 const LIST_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Deserialize)]
-struct Page<T> {
+struct ListPage<T> {
     #[serde(default)]
     metadata: ListMeta,
     items: Vec<T>,
@@ -36,22 +36,22 @@ struct Page<T> {
 
 /// Passes each object under `path` that matches the field selector `fields` to `visit`. After an
 /// error, `visit` has seen only a part of them.
-pub(super) async fn each<T: DeserializeOwned + Send + 'static>(
+pub(super) async fn for_each<T: DeserializeOwned + Send + 'static>(
     cluster: &Cluster,
     path: &str,
     fields: Option<&str>,
     visit: impl FnMut(T),
 ) -> Result<(), Fault> {
     let (selector, bar) = (
-        fields.map(|it| ("fieldSelector", it)),
+        fields.map(|fields| ("fieldSelector", fields)),
         ProgressBar::hidden(),
     );
-    each_within(cluster, path, selector, LIST_TIMEOUT, &bar, visit).await
+    for_each_within(cluster, path, selector, LIST_TIMEOUT, &bar, visit).await
 }
 
-/// Like [`each`], with any query parameter as the selector, a time limit and a progress bar. The API
+/// Like [`for_each`], with any query parameter as the selector, a time limit and a progress bar. The API
 /// server reports the length of a list only without a selector.
-pub(super) async fn each_within<T: DeserializeOwned + Send + 'static>(
+pub(super) async fn for_each_within<T: DeserializeOwned + Send + 'static>(
     cluster: &Cluster,
     path: &str,
     selector: Option<(&str, &str)>,
@@ -61,25 +61,29 @@ pub(super) async fn each_within<T: DeserializeOwned + Send + 'static>(
 ) -> Result<(), Fault> {
     let fetch = async |token: Option<String>| {
         let query = form_urlencoded::Serializer::new(String::new())
-            .append_pair("limit", &PAGE.to_string())
+            .append_pair("limit", &PAGE_SIZE.to_string())
             .extend_pairs(selector)
             .extend_pairs(token.map(|token| ("continue", token)))
             .finish();
         let (url, gzip) = (format!("{path}?{query}"), ("accept-encoding", "gzip"));
         cluster.send(&url, Some(gzip), API_TIMEOUT).await
     };
-    let all = async {
+    let read_all = async {
         let mut response = fetch(None).await?;
         loop {
             // The API server encodes the next page while this one is decoded.
-            let early = peek_token(&response);
-            let next = OptionFuture::from(early.is_some().then(|| fetch(early.clone())));
+            let guessed_token = peek_token(&response);
+            let next = OptionFuture::from(
+                guessed_token
+                    .is_some()
+                    .then(|| fetch(guessed_token.clone())),
+            );
             let current = async {
-                let page = spawn_blocking(move || decode::<Page<T>>(response)).await;
+                let page = spawn_blocking(move || decode::<ListPage<T>>(response)).await;
                 let page = page.map_err(|error| Fault::Unusable(error.to_string()))??;
                 let read = bar.position() + as_u64(page.items.len());
-                let left = page.metadata.remaining_item_count.unwrap_or_default();
-                bar.set_length(read.saturating_add_signed(left));
+                let remaining = page.metadata.remaining_item_count.unwrap_or_default();
+                bar.set_length(read.saturating_add_signed(remaining));
                 bar.set_position(read);
                 page.items.into_iter().for_each(&mut visit);
                 Ok::<_, Fault>(page.metadata.continue_.filter(|token| !token.is_empty()))
@@ -87,12 +91,12 @@ pub(super) async fn each_within<T: DeserializeOwned + Send + 'static>(
             let (next, token) = tokio::join!(next, current);
             response = match (token?, next) {
                 (None, _) => return Ok(()),
-                (token, Some(next)) if token == early => next?,
+                (token, Some(next)) if token == guessed_token => next?,
                 (token, _) => fetch(token).await?,
             };
         }
     };
-    timeout(limit, all)
+    timeout(limit, read_all)
         .await
         .unwrap_or(Err(Fault::Timeout(limit)))
 }
@@ -125,7 +129,7 @@ fn decode<T: DeserializeOwned>(mut response: Response) -> Result<T, Fault> {
     match response.code {
         200 => response
             .json()
-            .map_err(|it| Fault::Unusable(it.to_string())),
+            .map_err(|error| Fault::Unusable(error.to_string())),
         403 => Err(Fault::Forbidden { message: message() }),
         code => Err(Fault::Refused {
             code,
