@@ -209,12 +209,18 @@ impl Discovery {
         let queries = unreachable.map(|pod| async move {
             pod.is_forwarded = true;
             match query::<v1::Status>(cluster, pod, token, "status").await {
-                Ok(status) => (pod.status, pod.error) = (Some(status), None),
+                Ok(status) => {
+                    pod.status = Some(status);
+                    pod.error = None;
+                }
                 Err(error) if error.kind == ErrorKind::Unreachable => {
                     pod.is_forwarded = false;
                     pod.error = (pod.error.take()).map(|why| format!("{why} ({})", error.why));
                 }
-                Err(error) => (pod.error, pod.error_kind) = (Some(error.why), error.kind),
+                Err(error) => {
+                    pod.error = Some(error.why);
+                    pod.error_kind = error.kind;
+                }
             }
         });
         join_all(queries).await;
@@ -561,13 +567,11 @@ fn describe_pod(pod: &Pod, now: Timestamp) -> AggregatorPod {
         .unwrap_or_default()
         .into_iter()
         .find_map(|container| container.state?.waiting?.reason);
-    let ports = spec
+    let mut ports = spec
         .containers
         .iter()
         .flat_map(|container| container.ports.iter().flatten());
-    let admin = ports
-        .filter(|port| port.name.as_deref() == Some("admin"))
-        .map(|port| port.container_port);
+    let admin = ports.find(|port| port.name.as_deref() == Some("admin"));
     AggregatorPod {
         pod: pod.metadata.name.clone().unwrap_or_default(),
         node: spec.node_name.unwrap_or_default(),
@@ -578,7 +582,7 @@ fn describe_pod(pod: &Pod, now: Timestamp) -> AggregatorPod {
         error: PodFault::of(pod).map(|fault| format!("its pod does not run: {fault}")),
         is_new: (pod.metadata.creation_timestamp.as_ref())
             .is_some_and(|created| now.duration_since(created.0) < STARTS_WITHIN),
-        port: admin.into_iter().next().unwrap_or(ADMIN_PORT),
+        port: admin.map_or(ADMIN_PORT, |port| port.container_port),
         ..AggregatorPod::default()
     }
 }

@@ -96,14 +96,15 @@ async fn drill(cluster: &Cluster, options: &Options, output: Output) -> Result<E
         workload.create(START_TIMEOUT + options.timeout).await?;
         measure(&mut workload, options, signals.next(), show).await
     };
-    let code = measured.await.map(|(ending, timeline)| {
+    let measured = measured.await;
+    if let Ok((ending, timeline)) = &measured {
         let left_out = Vec::from_iter(workload.left_out.values());
-        let slow = causes::of(&timeline, plan.is_control_plane);
+        let slow = causes::of(timeline, plan.is_control_plane);
         let report = json!({ "node": options.node, "expected": plan.expected, "result": ending,
             "timeline": timeline, "slow": slow, "left_out": left_out });
         crate::print(output, &cluster.namespace, &report, || causes::page(&slow));
-        ExitCode::from(u8::from(ending != Ending::Complete))
-    });
+    }
+    // The objects are removed even if the measurement failed.
     let removed = tokio::select! {
         removed = workload.remove() => removed,
         _ = signals.next() => Err(anyhow!("interrupted")),
@@ -116,7 +117,10 @@ async fn drill(cluster: &Cluster, options: &Options, output: Output) -> Result<E
         page.paragraph("Removed the drill's pods and Service.");
     }
     show(page);
-    code.map(|code| removed.map_or(ExitCode::FAILURE, |()| code))
+    let (ending, _) = measured?;
+    Ok(crate::exit_code(
+        ending == Ending::Complete && removed.is_ok(),
+    ))
 }
 
 /// Waits for the pods, asks for the cut, and shows each stage once it is known.

@@ -89,11 +89,7 @@ pub(super) async fn run(cluster: &Cluster, node: &str, output: Output) -> anyhow
         .report
         .as_ref()
         .is_some_and(|report| report.standing.is_some());
-    Ok(if known {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    })
+    Ok(crate::exit_code(known))
 }
 
 async fn gather(cluster: &Cluster, name: &str) -> Explanation {
@@ -162,9 +158,9 @@ async fn gather(cluster: &Cluster, name: &str) -> Explanation {
 }
 
 async fn mark_error(cluster: &Cluster, discovery: &Discovery, node: &str) -> Option<String> {
-    discovery
-        .best_status()
-        .filter(|status| status.writes.failed > 0)?;
+    if discovery.best_status()?.writes.failed == 0 {
+        return None;
+    }
     let live: v1::live::Update = discovery.query_best(cluster, "live").await.ok()?;
     let mut failed_marks = live.failed_marks.into_iter();
     Some(failed_marks.find(|failed| failed.node == node)?.error)

@@ -112,22 +112,7 @@ pub(super) async fn run(
         let spec = match request {
             Request::Unfence => json!({"unfence": {"episode": episode}}),
             Request::Fence { prompt } => {
-                let open = !has_ended(status.phase) && status.reason != "NodeAlive";
-                let hint = match &*status.reason {
-                    "Unfenced" => format!(". To open one, run: kubectl delete nodefence {node}"),
-                    _ => String::new(),
-                };
-                ensure!(
-                    open,
-                    "{node} has no open fence: {}{hint}",
-                    sanitize(&status.message)
-                );
-                let answers =
-                    (status.repair.as_ref()).is_some_and(|repair| repair.silent_time.is_none());
-                ensure!(
-                    !answers,
-                    "{node} is unhealthy, but not unreachable. Switch it off first"
-                );
+                ensure_confirmable(&node, &status)?;
                 if prompt {
                     confirm(&node)?;
                 }
@@ -153,11 +138,27 @@ pub(super) async fn run(
         (_, status) = read(cluster, &api, &node).await?;
     }
     super::print(output, &cluster.namespace, &status, || page(&node, &status));
-    Ok(if request.is_done(status.phase) {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    })
+    Ok(crate::exit_code(request.is_done(status.phase)))
+}
+
+/// Fails unless the fence is open, and its node is unreachable.
+fn ensure_confirmable(node: &str, status: &NodeFenceStatus) -> anyhow::Result<()> {
+    let is_open = !has_ended(status.phase) && status.reason != "NodeAlive";
+    let hint = match &*status.reason {
+        "Unfenced" => format!(". To open one, run: kubectl delete nodefence {node}"),
+        _ => String::new(),
+    };
+    ensure!(
+        is_open,
+        "{node} has no open fence: {}{hint}",
+        sanitize(&status.message)
+    );
+    let is_reachable = (status.repair.as_ref()).is_some_and(|repair| repair.silent_time.is_none());
+    ensure!(
+        !is_reachable,
+        "{node} is unhealthy, but not unreachable. Switch it off first"
+    );
+    Ok(())
 }
 
 /// Returns the UID and the status of the node's fence.

@@ -84,7 +84,7 @@ pub(crate) async fn run(cluster: &Cluster, options: &Options, output: Output) ->
     crate::print(output, &cluster.namespace, &report, || {
         page::of(&report, &options.scope)
     });
-    Ok(ExitCode::from(u8::from(!report.not_checked.is_empty())))
+    Ok(crate::exit_code(report.not_checked.is_empty()))
 }
 
 async fn gather(cluster: &Cluster, scope: &Scope) -> Result<Report> {

@@ -162,6 +162,15 @@ pub fn pages(json: &[u8]) -> Vec<String> {
     pages.into_iter().map(Page::into_text).collect()
 }
 
+/// Returns 0 for success, and otherwise 1.
+const fn exit_code(is_success: bool) -> ExitCode {
+    if is_success {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    }
+}
+
 /// Prints `document` as JSON, or `page` as text, about the installation in `namespace`.
 fn print(output: Output, namespace: &str, document: &impl Serialize, page: impl FnOnce() -> Page) {
     match output {

@@ -153,7 +153,7 @@ pub(super) async fn run(
     };
     super::print(output, &cluster.namespace, &report, || page(&report));
     let done = report.nodes.iter().all(|node| node.result == Outcome::Done);
-    Ok(ExitCode::from(u8::from(!done)))
+    Ok(crate::exit_code(done))
 }
 
 /// Returns the Nodes that swimlet marked and that still have Ready pods, without an aggregator.
@@ -205,22 +205,23 @@ async fn handle_node(
     skip_reason: Option<&str>,
     dry_run: bool,
 ) -> NodeReport {
-    let (pods, skipped) = if skip_reason.is_some() || dry_run {
+    let (pods, result, reason) = if skip_reason.is_some() || dry_run {
         match node.ready_pods(&cluster.client).await {
-            Ok(ready) if ready == 0 || skip_reason.is_none() => (as_u64(ready), Ok(None)),
-            Ok(_) => (0, Ok(skip_reason)),
-            Err(fault) => (0, Err(fault)),
+            Ok(ready) if ready == 0 || skip_reason.is_none() => {
+                (as_u64(ready), Outcome::Done, None)
+            }
+            Ok(_) => (0, Outcome::Skipped, skip_reason.map(str::to_owned)),
+            Err(fault) => (0, Outcome::Failed, Some(error_with_advice(&fault))),
         }
     } else {
         let outcome = node.mark_pods(&cluster.client).await;
         let changed = "the Node recovered, changed or was deleted meanwhile";
-        let skipped = outcome.complete.map(|all| (!all).then_some(changed));
-        (outcome.marked, skipped)
-    };
-    let (result, reason) = match skipped {
-        Ok(None) => (Outcome::Done, None),
-        Ok(Some(reason)) => (Outcome::Skipped, Some(reason.to_owned())),
-        Err(fault) => (Outcome::Failed, Some(error_with_advice(&fault))),
+        let pods = outcome.marked;
+        match outcome.complete {
+            Ok(true) => (pods, Outcome::Done, None),
+            Ok(false) => (pods, Outcome::Skipped, Some(changed.to_owned())),
+            Err(fault) => (pods, Outcome::Failed, Some(error_with_advice(&fault))),
+        }
     };
     NodeReport {
         name: node.node().name.to_string(),

@@ -47,11 +47,7 @@ pub(super) async fn run(cluster: &Cluster, output: Output) -> ExitCode {
         discovery,
     };
     super::print(output, &cluster.namespace, &report, || page(&report));
-    if report.overview.measured_by.is_empty() {
-        ExitCode::FAILURE
-    } else {
-        ExitCode::SUCCESS
-    }
+    crate::exit_code(!report.overview.measured_by.is_empty())
 }
 
 /// Whether pod-network monitoring is on, according to the leader, or to a standby if no leader answered.
@@ -82,12 +78,8 @@ pub(super) fn page_of(response: swimlet_api::v1::network::Network) -> Page {
     })
 }
 
-fn page(
-    Report {
-        overview,
-        discovery,
-    }: &Report,
-) -> Page {
+fn page(report: &Report) -> Page {
+    let (overview, discovery) = (&report.overview, &report.discovery);
     let mut page = Page::default();
     page.heading("Pod network");
     page.row("Data", &overview.pod_network_note, Tone::Plain);

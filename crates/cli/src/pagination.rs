@@ -42,10 +42,8 @@ pub(super) async fn for_each<T: DeserializeOwned + Send + 'static>(
     fields: Option<&str>,
     visit: impl FnMut(T),
 ) -> Result<(), Fault> {
-    let (selector, bar) = (
-        fields.map(|fields| ("fieldSelector", fields)),
-        ProgressBar::hidden(),
-    );
+    let selector = fields.map(|fields| ("fieldSelector", fields));
+    let bar = ProgressBar::hidden();
     for_each_within(cluster, path, selector, LIST_TIMEOUT, &bar, visit).await
 }
 

@@ -119,11 +119,7 @@ pub(super) async fn run(cluster: &Cluster, output: Output) -> ExitCode {
         ..Overview::new(discovery, nodes, fences, down)
     };
     super::print(output, &cluster.namespace, &overview, || page(&overview));
-    if overview.discovery.best_status().is_some() {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    }
+    crate::exit_code(overview.discovery.best_status().is_some())
 }
 
 fn expired_certificates(discovery: &Discovery, now: Timestamp) -> Vec<String> {

@@ -141,10 +141,8 @@ impl Upstream {
         response.map_err(|why| {
             // Later queries wait for a new discovery instead of retrying a failed aggregator.
             self.discovery.send_if_modified(|current| {
-                let is_same = current
-                    .as_ref()
-                    .is_some_and(|current| Arc::ptr_eq(current, &discovery));
-                is_same && current.take().is_some()
+                let removed = current.take_if(|current| Arc::ptr_eq(current, &discovery));
+                removed.is_some()
             });
             self.rediscover.notify_one();
             upstream_error(&discovery, why)

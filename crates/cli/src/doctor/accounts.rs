@@ -62,9 +62,12 @@ impl Accounts {
 
 /// Returns only the checks that do not pass. `apply` is the command that reapplies the manifests.
 pub(super) fn checks(facts: &Facts, apply: &str) -> impl Iterator<Item = Check> + use<> {
-    let is_installed = !facts.workloads.lacks_aggregators;
-    let checks = is_installed.then(|| [accounts(facts, apply), bindings(facts, apply)]);
-    checks.into_iter().flatten().flatten()
+    let checks = if facts.workloads.lacks_aggregators {
+        [None, None]
+    } else {
+        [accounts(facts, apply), bindings(facts, apply)]
+    };
+    checks.into_iter().flatten()
 }
 
 /// A token is bound to its account's UID, so it does not work for a new account of the same name.

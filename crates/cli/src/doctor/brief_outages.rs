@@ -142,11 +142,14 @@ impl BriefOutages {
 
 /// Returns the nodes that have the recommended delay; `None` if no policy is known to set a delay.
 async fn delayed_nodes(cluster: &Cluster, status: &v1::Status) -> Option<BTreeSet<String>> {
-    status.policies.first()?;
+    if status.policies.is_empty() {
+        return None;
+    }
     let policies = list::<NodeLivenessPolicy>(cluster).await.ok()?;
-    policies
-        .iter()
-        .find_map(|policy| policy.spec.node_mark_delay_seconds)?;
+    let sets_delay = |policy: &NodeLivenessPolicy| policy.spec.node_mark_delay_seconds.is_some();
+    if !policies.iter().any(sets_delay) {
+        return None;
+    }
     let (_, default) = node_mark_delay(status).unwrap_or_default();
     let mut nodes = BTreeSet::new();
     let add = |Node { metadata, .. }| {

@@ -41,10 +41,8 @@ impl Cleaners {
         if !crate::connections::is_enabled(discovery) {
             return None;
         }
-        let (mut pods, path) = (
-            Vec::new(),
-            format!("/api/v1/namespaces/{}/pods", cluster.namespace),
-        );
+        let path = format!("/api/v1/namespaces/{}/pods", cluster.namespace);
+        let mut pods = Vec::new();
         let add = |pod| pods.extend(describe(pod, cluster.now()));
         let listed = pagination::for_each(cluster, &path, None, add).await;
         if let Err(fault) = listed {

@@ -35,8 +35,13 @@ enum Source {
     ClientPod(usize),
 }
 
-/// A response, and when its request was sent.
-type Reading = (Source, f64, Result<Value, Fault>);
+/// The result of one read.
+struct Reading {
+    source: Source,
+    /// When its request was sent, in seconds since the poller started.
+    sent: f64,
+    response: Result<Value, Fault>,
+}
 
 pub(super) struct Poller<'a> {
     cluster: &'a Cluster,
@@ -108,13 +113,13 @@ impl<'a> Poller<'a> {
                 return Ok(());
             }
         };
-        let source = reading.0;
+        let source = reading.source;
         // Its client may have been left out since the request.
         let Some(path) = self.paths.get(&source) else {
             return Ok(());
         };
         self.errors.remove(&source);
-        if let (Source::ClientPod(index), Some(reason)) = (source, failure(&reading.2)) {
+        if let (Source::ClientPod(index), Some(reason)) = (source, failure(&reading.response)) {
             for source in [source, Source::Client(index)] {
                 self.paths.remove(&source);
                 self.errors.remove(&source);
@@ -129,7 +134,8 @@ impl<'a> Poller<'a> {
     }
 
     fn start_round(&mut self, timeline: &Timeline) {
-        (self.round, self.next_round) = (self.round + 1, Instant::now() + INTERVAL);
+        self.round += 1;
+        self.next_round = Instant::now() + INTERVAL;
         let (cluster, sent) = (self.cluster, self.start.elapsed().as_secs_f64());
         for (source, path) in self.paths.clone() {
             let is_due = match source {
@@ -138,16 +144,22 @@ impl<'a> Poller<'a> {
                 Source::ClientPod(index) => (self.round + index).is_multiple_of(POD_ROUNDS),
             };
             if is_due {
-                let read =
-                    async move { (source, sent, get(cluster, &path, ATTEMPT_TIMEOUT).await) };
+                let read = async move {
+                    let response = get(cluster, &path, ATTEMPT_TIMEOUT).await;
+                    Reading {
+                        source,
+                        sent,
+                        response,
+                    }
+                };
                 self.in_flight.push(Box::pin(read));
             }
         }
     }
 
-    fn record(&self, (source, sent, response): Reading, timeline: &mut Timeline) -> Result<()> {
+    fn record(&self, reading: Reading, timeline: &mut Timeline) -> Result<()> {
         let received = self.start.elapsed().as_secs_f64();
-        match (source, response) {
+        match (reading.source, reading.response) {
             (Source::Client(index), Ok(line)) => {
                 timeline.record_sample(index, serde_json::from_value(line)?, received);
             }
@@ -155,7 +167,7 @@ impl<'a> Poller<'a> {
             (Source::Mark(Stage::PodMark), Ok(pod)) if has_exited(&pod) => timeline.record_exit(),
             (Source::Mark(stage), Ok(object)) => match self.mark(stage, &object) {
                 Some(text) => timeline.record_mark(stage, text, received),
-                None => timeline.record_no_mark(stage, sent),
+                None => timeline.record_no_mark(stage, reading.sent),
             },
             // A cloud deletes the Node of a machine that is gone, and its pods follow.
             (
@@ -179,7 +191,7 @@ impl<'a> Poller<'a> {
                 "NodeUnreachableFromPeers" => "swimlet marked the Node".to_owned(),
                 reason => format!("the Node is not Ready ({reason})"),
             }),
-            Stage::PodMark => unready.and(Some("its pod is NotReady".to_owned())),
+            Stage::PodMark => unready.map(|_| "its pod is NotReady".to_owned()),
             Stage::Endpoint => {
                 let mut endpoints =
                     items(&object["items"]).flat_map(|slice| items(&slice["endpoints"]));

@@ -141,10 +141,8 @@ impl<'a> Assessment<'a> {
     fn workload(&self, lost: &[Rc<Replica>]) -> Option<Finding> {
         let (failure, first) = (self.failure, lost.first()?);
         let id = &first.workload.id;
-        let (is_whole, is_job) = (
-            failure.fully_lost(id).is_some(),
-            first.workload.controller == Controller::Job,
-        );
+        let is_whole = failure.fully_lost(id).is_some();
+        let is_job = first.workload.controller == Controller::Job;
         if is_whole && !is_job {
             return Some(self.whole_workload(first, lost));
         }
@@ -249,7 +247,9 @@ impl<'a> Assessment<'a> {
             Recovery::new(forecast.deleted(replica), Cause::PublishesNotReady, detail)
         });
         // Peers find each other through a headless one, and need the setting. So do swimlet's.
-        finding.change.take_if(|_| service.is_headless);
+        if service.is_headless {
+            finding.change = None;
+        }
         finding
     }
 

@@ -361,15 +361,21 @@ impl<'a> Forecast<'a> {
     }
 
     fn replacement(&self, replica: &Replica, admitted: Admitted) -> Recovery {
-        let (needs_fence, fenced_s) = (
-            self.failure.what_needs_fence(replica),
-            self.fenced_s(replica),
-        );
-        let if_attached = |seconds| u64::from(replica.has_exclusive_volume()) * seconds;
+        let needs_fence = self.failure.what_needs_fence(replica);
+        let fenced_s = self.fenced_s(replica);
+        let if_attached = |seconds| {
+            if replica.has_exclusive_volume() {
+                seconds
+            } else {
+                0
+            }
+        };
         let fenced = Self::terminated(replica, fenced_s.ok(), admitted);
         let collected = Self::terminated(replica, self.collected_s(replica), admitted);
-        let evicted =
-            needs_fence.map_or_else(|| self.evicted(replica, admitted), |_| UntilOperatorActs);
+        let evicted = match needs_fence {
+            Some(_) => UntilOperatorActs,
+            None => self.evicted(replica, admitted),
+        };
         let (mut cause, mut detail) = match (fenced_s, needs_fence, replica.evicted_after_s) {
             _ if fenced < evicted => (
                 Cause::Restart,
@@ -449,7 +455,9 @@ pub(super) fn serves_api(node: &Node) -> bool {
 /// assumed to run etcd.
 fn control_plane_loss(snapshot: &Snapshot, lost: &BTreeSet<NodeId>) -> Option<&'static str> {
     let (all, nodes) = (&snapshot.control_plane, &snapshot.nodes);
-    all.iter().find(|id| lost.contains(id))?;
+    if !all.iter().any(|id| lost.contains(id)) {
+        return None;
+    }
     let survives = |id: &&NodeId| !lost.contains(id) && nodes[**id].is_ready();
     let is_etcd = |id: &NodeId| nodes[*id].metadata.labels.contains_key(ETCD_LABEL);
     let names_etcd = all.iter().any(is_etcd);

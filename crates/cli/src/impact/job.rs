@@ -84,7 +84,8 @@ impl Job {
 
     /// Returns how long after their `Ready=False` the last of the lost pods is replaced, at the soonest.
     pub(super) fn back_off_s(&self, lost: u64) -> u64 {
-        let failures = self.spec.backoff_limit_per_index.map_or(lost, |_| 1);
+        let backs_off_per_index = self.spec.backoff_limit_per_index.is_some();
+        let failures = if backs_off_per_index { 1 } else { lost };
         let doubled = (1..failures).fold(BACK_OFF_FIRST_S, |seconds, _| seconds.saturating_mul(2));
         doubled.min(BACK_OFF_MAX_S)
     }

@@ -83,8 +83,11 @@ impl Settings {
             cluster.call(pods.list(&managers)),
             KubeProxy::gather(cluster, snapshot),
         );
-        let not_checked = &mut snapshot.not_checked;
-        let swimlet = swimlet.map_err(|why| not_checked.push(format!("swimlet's settings: {why}")));
+        if let Err(why) = &swimlet {
+            snapshot
+                .not_checked
+                .push(format!("swimlet's settings: {why}"));
+        }
         Self {
             namespace: cluster.namespace.clone(),
             now: cluster.now(),
@@ -171,12 +174,12 @@ impl Settings {
             .node_workloads
             .iter()
             .filter(|node_workloads| node_workloads.is_delayed);
-        let delayed = Some(as_u64(delayed.count())).filter(|nodes| *nodes > 0);
-        let delayed = delayed.map(|nodes| {
+        let delayed_nodes = as_u64(delayed.count());
+        let delayed = (delayed_nodes > 0).then(|| {
             format!(
                 "On {}, a database's pod waits {} s for its Node's mark, unless a fence device \
                  proves the machine off; the other pods leave their Services at once.",
-                count(nodes, "node"),
+                count(delayed_nodes, "node"),
                 WAITING_POD_DELAY.as_secs()
             )
         });
@@ -270,7 +273,7 @@ impl Installation {
                 State::Inactive
             },
             defaults: defaults(&status.mode, &status.profile),
-            node_mark_delay: node_mark_delay(status).unwrap_or_default().1,
+            node_mark_delay: node_mark_delay(status).map_or(Duration::ZERO, |(_, delay)| delay),
             marks_endpoints: status.settings["mark-endpoints"]["value"] == "true",
             waiting_pods: pod_selectors(status),
             // That came with the same release as this setting.

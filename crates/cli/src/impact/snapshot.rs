@@ -320,13 +320,8 @@ impl Snapshot {
     fn webhooks_of(&self, pod: &Metadata) -> Vec<(usize, Step)> {
         let namespace = self.namespaces.get(&pod.namespace);
         let mut matching = Vec::new();
-        for (
-            index,
-            Webhook {
-                spec, pod_steps, ..
-            },
-        ) in self.webhooks.iter().enumerate()
-        {
+        for (index, webhook) in self.webhooks.iter().enumerate() {
+            let (spec, pod_steps) = (&webhook.spec, &webhook.pod_steps);
             if !pod_steps.is_empty()
                 && namespace.is_none_or(|labels| selects(spec.namespace_selector.as_ref(), labels))
                 && selects(spec.object_selector.as_ref(), &pod.labels)
@@ -388,11 +383,10 @@ impl Snapshot {
                 let from = pods[pods.partition_point(|pod| *pod.name < *host)..].iter();
                 let named = from.take_while(|pod| pod.name == host);
                 let pod = named.max_by_key(|pod| pod.workload.namespace == namespace);
-                Some((
-                    pod.map(|pod| pod.node).or(hosts.get(host).copied())?,
-                    pod.cloned(),
-                ))
+                let node = pod.map(|pod| pod.node).or(hosts.get(host).copied())?;
+                Some((node, pod.cloned()))
             };
+            // Tries each prefix that ends before a separator as the host name, longest first.
             let identity = spec.holder_identity.unwrap_or_default() + "_";
             let mut ends = identity.rmatch_indices(['_', '-']);
             if let Some((node, holder)) = ends.find_map(|(end, _)| find(&identity[..end])) {

@@ -193,12 +193,15 @@ impl<'a> Crash<'a> {
         let noticed_s = marked_s.max(self.controllers_s);
         let provider = node.spec.provider_id.split(':').next().unwrap_or_default();
         let is_in_cloud = !provider.is_empty() && !NOT_CLOUDS.contains(&provider);
+        let why_not_cleaned = match self.settings.cleaner().map(Cleaner::works) {
+            Some(Err(why)) => why,
+            Some(Ok(())) | None => NOT_MARKED,
+        };
         Timeline {
             pods_marked_s: noticed_s,
             endpoints_s: noticed_s,
             tainted_s: noticed_s + TAINT_S + TAINT_SPACING_S * as_u64(self.failed.len() - 1),
-            cleaned_s: (self.settings.cleaner().map_or(Ok(()), Cleaner::works))
-                .and(Err(NOT_MARKED)),
+            cleaned_s: Err(why_not_cleaned),
             fenced_s: Err(NOT_MARKED),
             collected_s: is_in_cloud.then_some(noticed_s + COLLECT_S),
         }
@@ -285,11 +288,11 @@ impl<'a> Crash<'a> {
         }
         let cooldown_s = u64::from(fencing.cooldown_seconds) * as_u64(fences - 1);
         // A release needs two readings, and each waits for a device that fails.
-        let failed_readings_s = 2 * swimlet_fence::READ_TIMEOUT.as_secs();
-        Ok((
-            proof,
-            cooldown_s + problems.next().map_or(0, |_| failed_readings_s),
-        ))
+        let failed_readings_s = match problems.next() {
+            Some(_) => 2 * swimlet_fence::READ_TIMEOUT.as_secs(),
+            None => 0,
+        };
+        Ok((proof, cooldown_s + failed_readings_s))
     }
 }
 

@@ -124,18 +124,28 @@ fn merge_tables(tables: Vec<PathTable>) -> PathTable {
     }
     all.zones
         .sort_by(|a, b| worst_first(&a.quality, &b.quality));
-    keep_worst(&mut all.worst_nodes, |row| (row.node.clone(), row.quality));
-    keep_worst(&mut all.worst_pairs, |row| {
-        ((row.from.clone(), row.to.clone()), row.quality)
-    });
+    keep_worst(
+        &mut all.worst_nodes,
+        |row| row.node.clone(),
+        |row| row.quality,
+    );
+    keep_worst(
+        &mut all.worst_pairs,
+        |row| (row.from.clone(), row.to.clone()),
+        |row| row.quality,
+    );
     all
 }
 
 /// Keeps the worst row of each key, and of those the [`WORST`] worst.
-fn keep_worst<T, K: Ord>(rows: &mut Vec<T>, parts: impl Fn(&T) -> (K, Quality)) {
-    rows.sort_by(|a, b| worst_first(&parts(a).1, &parts(b).1));
+fn keep_worst<T, K: Ord>(
+    rows: &mut Vec<T>,
+    key: impl Fn(&T) -> K,
+    quality: impl Fn(&T) -> Quality,
+) {
+    rows.sort_by(|a, b| worst_first(&quality(a), &quality(b)));
     let mut seen = BTreeSet::new();
-    rows.retain(|row| seen.insert(parts(row).0));
+    rows.retain(|row| seen.insert(key(row)));
     rows.truncate(WORST);
 }
 

@@ -36,7 +36,10 @@ pub(super) fn checks(facts: &Facts) -> Vec<Check> {
 
 /// Whether the admission policy refuses heartbeat requests through Nodes, or could not be read.
 pub(super) fn may_refuse_node_requests(facts: &Facts) -> bool {
-    matches!(&facts.admission, Some(Ok(admission)) if !matches!(admission.has_old_node_policy, Ok(false)))
+    let Some(Ok(admission)) = &facts.admission else {
+        return false;
+    };
+    matches!(admission.has_old_node_policy, Ok(true) | Err(_))
 }
 
 fn node_policy(facts: &Facts, admission: &Admission) -> Option<Check> {

@@ -78,12 +78,10 @@ fn problems(facts: &Facts, cleaners: &Cleaners) -> BTreeMap<String, Vec<String>>
     let port = status.and_then(|status| status.settings["cleaner-port"]["value"].as_str());
     let port = port.unwrap_or("10277");
     let reported = cleaners.connected.iter().map(|cleaner| {
+        let problem = cleaner.problem.clone();
         (
             &cleaner.node,
-            cleaner
-                .problem
-                .clone()
-                .filter(|_| !cleaner.misses_services()),
+            problem.filter(|_| !cleaner.misses_services()),
         )
     });
     let missing = cleaners.pods.iter().map(|(node, state)| {
@@ -104,7 +102,9 @@ fn problems(facts: &Facts, cleaners: &Cleaners) -> BTreeMap<String, Vec<String>>
         (node, Some(cause))
     });
     for (node, cause) in reported.chain(missing) {
-        if let (true, Some(cause)) = (handled.insert(node), cause) {
+        // A cleaner's own report comes first, and takes precedence over its pod's state.
+        let is_first = handled.insert(node);
+        if is_first && let Some(cause) = cause {
             problems.entry(cause).or_default().push(node.clone());
         }
     }

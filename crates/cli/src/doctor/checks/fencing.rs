@@ -87,7 +87,9 @@ fn fencer(facts: &Facts) -> Check {
 fn devices(facts: &Facts, policy: &NodeLivenessPolicy) -> Option<Check> {
     const NAME: &str = "fence devices";
     let mut methods = policy.spec.fencing.as_ref()?.methods.iter();
-    methods.find(|method| method.type_ != MethodType::CloudShutdownTaint)?;
+    if methods.all(|method| method.type_ == MethodType::CloudShutdownTaint) {
+        return None;
+    }
     let name = policy.name_any();
     let unknown = |why: &str| Some(Check::unknown(NAME, format!("{name}: {why}")));
     let check = policy
