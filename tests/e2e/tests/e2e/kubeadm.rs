@@ -271,8 +271,7 @@ impl Run {
 
     /// Waits until one check of `doctor` has this health and these phrases, and none has failed.
     async fn expect_finding(&mut self, name: &str, health: &str, phrases: &[&str]) {
-        // After several kubelet restarts, `doctor` warns of frequent status reports for over a minute.
-        let found = eventually(2 * SOON, "doctor", async || {
+        let found = eventually(SOON, "doctor", async || {
             let checks = doctor(&self.world).await?;
             expect_check(&checks, name, health, phrases)?;
             let failed = checks.iter().find(|check| check["health"] == "broken");

@@ -12,7 +12,7 @@ use swimlet_verdict::constants::{
 use swimlet_verdict::{NodeRef, NodeSeen, ReadyCondition, ReadyStatus};
 
 use super::{
-    FREQUENT_REPORTS, FREQUENT_REPORTS_MIN, RECHECK_ABSENT_AFTER, REPORT_FREQUENCY,
+    FREQUENT_REPORTS, FREQUENT_REPORTS_LAST, RECHECK_ABSENT_AFTER, REPORT_FREQUENCY,
     REVERTED_WITHIN, SAMPLE_TTL,
 };
 
@@ -49,8 +49,8 @@ pub(super) struct Kubelet {
     /// time.
     clock: Option<(i64, Moment)>,
     reports_every: Duration,
-    /// Consecutive reports at most [`FREQUENT_REPORTS`] apart.
-    frequent: u8,
+    /// For how many seconds its reports have been at most [`FREQUENT_REPORTS`] apart.
+    frequent_for_s: u16,
     lease: Option<Lease>,
     /// Whether the last sample found no Lease in use.
     pub(super) absent: bool,
@@ -96,7 +96,7 @@ impl Kubelet {
             heartbeat: ready.and_then(|ready| ready.heartbeat),
             clock: None,
             reports_every: REPORT_FREQUENCY,
-            frequent: 0,
+            frequent_for_s: 0,
             lease: None,
             absent: false,
             sampled_at: None,
@@ -126,10 +126,9 @@ impl Kubelet {
         let gap = self.heartbeat.zip(ready.heartbeat).and_then(between);
         if let Some(gap) = gap {
             self.reports_every = gap;
-            self.frequent = if gap <= FREQUENT_REPORTS {
-                self.frequent.saturating_add(1)
-            } else {
-                0
+            self.frequent_for_s = match u16::try_from(gap.as_secs()) {
+                Ok(gap_s) if gap <= FREQUENT_REPORTS => self.frequent_for_s.saturating_add(gap_s),
+                _ => 0,
             };
         }
         self.heartbeat = ready.heartbeat;
@@ -210,8 +209,8 @@ impl Kubelet {
     /// Returns the status report interval, if it is configured to be shorter than the default.
     pub(super) fn frequent_report_interval(&self, now: Moment) -> Option<Duration> {
         let (_, seen) = self.clock?;
-        let frequent = self.frequent >= FREQUENT_REPORTS_MIN && now.since(seen) <= FREQUENT_REPORTS;
-        frequent.then_some(self.reports_every)
+        let has_lasted = u64::from(self.frequent_for_s) >= FREQUENT_REPORTS_LAST.as_secs();
+        (has_lasted && now.since(seen) <= FREQUENT_REPORTS).then_some(self.reports_every)
     }
 
     /// Returns the longest gap between two heartbeats of this kubelet while it is alive.

@@ -397,6 +397,26 @@ fn kubelets_with_frequent_status_reports_are_counted() {
     assert!((0.25..0.40).contains(&rate), "{rate}");
 }
 
+/// A kubelet reports its status whenever it starts, and a script restarts it at regular intervals.
+#[test]
+fn kubelet_restarts_are_not_counted_as_frequent_status_reports() {
+    let mut sim = ClusterSim::of([Some(40); 3], 50);
+    let mut most_counted = |reports_every, seconds| {
+        sim.kubelets[0].reports_every = reports_every;
+        let counts = (0..seconds).map(|_| {
+            sim.step();
+            sim.report().status_reports.eager_kubelets
+        });
+        counts.max().unwrap()
+    };
+    // Bursts of ten restarts do not add up.
+    for _ in 0..3 {
+        assert_eq!(most_counted(20, 200), 0);
+        assert_eq!(most_counted(300, 400), 0);
+    }
+    assert_eq!(most_counted(20, 330), 1, "the same rate, but it lasts");
+}
+
 #[test]
 fn longer_leases_are_advised_only_if_the_grace_period_is_known_to_allow_them() {
     let step = |control_plane, grace: Option<u64>| {
