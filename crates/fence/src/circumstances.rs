@@ -1,4 +1,5 @@
-//! What tells routine work from a failure, and a new fault from one that has had its repair.
+//! Distinguishes a node that left on purpose from one that failed, and a new unhealthy condition
+//! from one that was already repaired.
 
 use std::time::Duration;
 
@@ -55,25 +56,27 @@ impl Circumstances {
         let (repaired, symptoms) = (&mut self.record.repaired_onsets, &mut facts.health.symptoms);
         // Without a policy, no condition is read.
         if facts.policy.is_ok() {
-            repaired.retain(|onset| symptoms.iter().any(|it| it.onset == *onset));
+            repaired.retain(|onset| symptoms.iter().any(|symptom| symptom.onset == *onset));
         }
-        symptoms.retain(|it| !repaired.contains(&it.onset));
+        symptoms.retain(|symptom| !repaired.contains(&symptom.onset));
     }
 
     /// Returns the record to store when `next` replaces the `stored` fence.
     #[must_use]
     pub fn record_for(&self, stored: Option<&Fence>, next: &Fence, facts: &Facts) -> Record {
         let mut repaired_onsets = self.record.repaired_onsets.clone();
-        let was_cutting = |it: &Fence| it.is_repairing() && it.phase == Phase::PoweringOff;
+        let was_powering_off =
+            |fence: &Fence| fence.is_repairing() && fence.phase == Phase::PoweringOff;
         // A repair whose command had no effect may be tried again.
-        let may_be_cut = !next.is_repairing()
+        let may_have_lost_power = !next.is_repairing()
             || facts.node.boot_id != next.boot_id
             || next.reason == Reason::Unfenced;
-        if stored.is_some_and(was_cutting) && may_be_cut {
+        if stored.is_some_and(was_powering_off) && may_have_lost_power {
             // A dead kubelet also looks silent when only the leader fails to answer, and its condition
             // cannot be stale.
-            let cut = (facts.health.symptoms.iter()).filter(|it| it.condition != "Ready=Unknown");
-            repaired_onsets.extend(cut.map(|it| it.onset.clone()));
+            let repaired = (facts.health.symptoms.iter())
+                .filter(|symptom| symptom.condition != "Ready=Unknown");
+            repaired_onsets.extend(repaired.map(|symptom| symptom.onset.clone()));
         }
         Record {
             planned: self.is_planned(stored, next),
@@ -81,9 +84,10 @@ impl Circumstances {
         }
     }
 
-    /// An absence is planned if anything announced it before the silence. What is left on the node
-    /// does not matter: the pod that reboots it survives its drain. A later cordon or removal is a
-    /// reaction to the failure, whereas a shutdown comes first even if it is reported later.
+    /// Returns whether the node left on purpose, which means that something announced its absence
+    /// before the silence. The pods left on the node do not matter: the pod that reboots it survives
+    /// its drain. A later cordon or removal is a reaction to the failure, whereas a shutdown comes
+    /// first even if it is reported later.
     ///
     /// The absence lasts until the kubelet's next heartbeat, even if the host answers between two
     /// reboots.

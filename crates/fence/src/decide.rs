@@ -1,7 +1,11 @@
-//! The next action of one fence.
+//! Decides the next action of one fence. Start at [`decide_in`].
 //!
-//! `delay` adds how long a silent machine stays on, `repair` when the power of a host that answers
-//! may be cut, `deletion` when a released Node is deleted, and `early` when proof ends a node mark delay.
+//! | module | decides |
+//! | --- | --- |
+//! | `delay` | how long a silent machine stays on |
+//! | `repair` | when the power of a host that answers may be cut |
+//! | `deletion` | when a released Node is deleted |
+//! | `early` | when proof ends a node mark delay |
 
 mod delay;
 mod deletion;
@@ -27,7 +31,7 @@ pub const COMMAND_INTERVAL: Duration = Duration::from_secs(5);
 const PROOF_EXPECTED_WITHIN: Duration = OFF_MUST_LAST.saturating_add(Duration::from_secs(30));
 /// How long after the end of an attempt a device may still cut the power, in seconds.
 const LATE_POWER_OFF_S: i64 = 60;
-/// The start times that are kept: the largest `repeatLimit`.
+/// How many start times are kept: the largest `repeatLimit`.
 const START_TIMES_MAX: usize = 32;
 
 /// What the caller does next.
@@ -74,7 +78,7 @@ pub fn decide_in(circumstances: &Circumstances, fence: Option<&Fence>, facts: &F
         return Action::Untaint;
     }
     let Some(fence) = fence.filter(|fence| !fence.phase.has_ended()) else {
-        return begin(fence, facts);
+        return begin_episode(fence, facts);
     };
     let step = Step {
         fence,
@@ -98,10 +102,13 @@ pub fn decide_in(circumstances: &Circumstances, fence: Option<&Fence>, facts: &F
     if let Some(action) = step.on_sign_of_life() {
         return action;
     }
-    if !fence.phase.is_acting() && circumstances.has_nothing_to_release() && !step.is_confirmed() {
+    if !fence.phase.is_acting()
+        && circumstances.has_nothing_to_release()
+        && !step.has_operator_confirmation()
+    {
         return step.wait(Reason::NothingToRelease);
     }
-    let next = step.permission().and_then(|policy| match fence.phase {
+    let next = step.check_blockers().and_then(|policy| match fence.phase {
         Phase::PoweringOff => step.power_off(policy),
         Phase::Releasing => step.release(),
         _ => step.admit(policy),
@@ -116,24 +123,27 @@ fn is_silent(facts: &Facts) -> bool {
         && facts.leader.map(|leader| leader.verdict) != Some(Verdict::Running)
 }
 
+/// Returns whether the leading aggregator confirms that the host sends no packets.
 fn is_unreachable(facts: &Facts) -> bool {
     facts.leader.map(|leader| leader.verdict) == Some(Verdict::Unreachable)
 }
 
 /// Opens a new episode if the node is silent or unhealthy, and its policy has fencing.
-fn begin(previous: Option<&Fence>, facts: &Facts) -> Action {
+fn begin_episode(previous: Option<&Fence>, facts: &Facts) -> Action {
     let node = &facts.node;
-    let unfenced = |it: &Fence| it.reason == Reason::Unfenced && it.heartbeat == node.heartbeat;
-    // An overlap opens a fence too, which stalls: otherwise nobody would hear of the dead node.
+    let is_unfenced_in_this_silence = |previous: &Fence| {
+        previous.reason == Reason::Unfenced && previous.heartbeat == node.heartbeat
+    };
+    // Overlapping policies open a fence too, which stalls. Otherwise no alert would name the dead node.
     let policy = match &facts.policy {
         Ok(policy) => Some(policy.name.clone()),
         Err(Reason::OverlappingPolicies) => None,
         Err(_) => return Action::Idle,
     };
-    if previous.is_some_and(unfenced) {
+    if previous.is_some_and(is_unfenced_in_this_silence) {
         return Action::Idle;
     }
-    let symptom = match repair::cause(previous, facts) {
+    let symptom = match repair::symptom_to_repair(previous, facts) {
         // A dead kubelet looks silent whenever the leader does not answer. A new fence would
         // forget that an operator has ended the repair.
         _ if is_silent(facts) && repair::is_unfenced(previous, facts) && !is_unreachable(facts) => {
@@ -148,32 +158,34 @@ fn begin(previous: Option<&Fence>, facts: &Facts) -> Action {
     Action::Save(Fence {
         phase: Phase::Pending,
         reason: symptom.map_or(Reason::NotConfirmed, |_| Reason::Unhealthy),
-        episode: previous.map_or(1, |it| it.episode.saturating_add(1)),
-        heartbeat: symptom.map_or(&node.heartbeat, |it| &it.onset).clone(),
+        episode: previous.map_or(1, |previous| previous.episode.saturating_add(1)),
+        heartbeat: symptom
+            .map_or(&node.heartbeat, |symptom| &symptom.onset)
+            .clone(),
         boot_id: node.boot_id.clone(),
         policy,
         method: None,
         power_off_time: None,
         start_times: previous
-            .map(|it| it.start_times.clone())
+            .map(|previous| previous.start_times.clone())
             .unwrap_or_default(),
-        repair: symptom.map(|it| Repair {
-            condition: it.condition.clone(),
+        repair: symptom.map(|symptom| Repair {
+            condition: symptom.condition.clone(),
             silent_time: None,
         }),
-        last_repair_time: previous.and_then(|it| it.last_repair_time),
+        last_repair_time: previous.and_then(|previous| previous.last_repair_time),
     })
 }
 
-/// What the readings and the operator say together.
+/// The power state, according to all methods and an operator's confirmation.
 enum Proof<'a> {
-    /// There is no fresh reading.
-    Unread,
+    /// There is no reading that is recent enough.
+    NeedsReading,
     /// The machine is off, according to this method.
     Off(&'a str),
     /// At least one of these devices reports that the machine is on.
     On(&'a [Device]),
-    /// No method can tell.
+    /// No method reports a power state that counts.
     Missing,
 }
 
@@ -185,6 +197,7 @@ struct Step<'a> {
 }
 
 impl<'a> Step<'a> {
+    /// Stores the changed fence, or waits if `change` changes nothing.
     fn save(&self, change: impl FnOnce(&mut Fence)) -> Action {
         let mut next = self.fence.clone();
         change(&mut next);
@@ -195,6 +208,7 @@ impl<'a> Step<'a> {
         }
     }
 
+    /// Stores a phase and its reason. The end of a repair that has acted is recorded too.
     fn enter(&self, phase: Phase, reason: Reason) -> Action {
         self.save(|next| {
             if next.repair.is_some() && next.phase.is_acting() && phase.has_ended() {
@@ -217,7 +231,7 @@ impl<'a> Step<'a> {
         action
     }
 
-    /// Records why the fence cannot continue. If it has not acted yet, it gives up its place.
+    /// Records why the fence cannot continue. If it has not acted yet, it leaves the budget.
     fn wait(&self, reason: Reason) -> Action {
         match self.fence.phase {
             Phase::Admitted => self.enter(Phase::Pending, reason),
@@ -225,7 +239,8 @@ impl<'a> Step<'a> {
         }
     }
 
-    /// Enters `PoweringOff` or `Releasing` with a method.
+    /// Enters `PoweringOff` or `Releasing` with a method. The first such step counts as the fence's
+    /// start, for the cool-down and `repeatLimit`.
     fn act(&self, phase: Phase, reason: Reason, method: &str) -> Action {
         self.save(|next| {
             if next.phase == Phase::Admitted {
@@ -241,6 +256,7 @@ impl<'a> Step<'a> {
         })
     }
 
+    /// Returns whether the node left on purpose.
     fn is_planned(&self) -> bool {
         self.circumstances.is_planned(Some(self.fence), self.fence)
     }
@@ -249,11 +265,14 @@ impl<'a> Step<'a> {
         !is_silent(self.facts)
     }
 
-    /// A power command cannot be recalled. While one may still take effect, the fence keeps its
-    /// place in the budget.
+    /// Returns whether a power-off command may still take effect. It cannot be cancelled, so the
+    /// fence keeps its place in the budget until then.
     fn is_command_in_flight(&self) -> bool {
         let (fence, facts) = (self.fence, self.facts);
-        let timeout = facts.policy.as_ref().map_or(0, |it| it.longest_timeout_s);
+        let timeout = facts
+            .policy
+            .as_ref()
+            .map_or(0, |policy| policy.longest_timeout_s);
         let in_flight = |began: i64| facts.now - began < timeout + LATE_POWER_OFF_S;
         fence.phase == Phase::PoweringOff && fence.power_off_time.is_some_and(in_flight)
     }
@@ -265,6 +284,8 @@ impl<'a> Step<'a> {
             || last_answer.is_some_and(|age| age < self.facts.watched)
     }
 
+    /// Aborts the fence if the node has shown life; `None` if it has not. While a power-off command
+    /// is in flight, the fence waits instead, and starts a new episode if the node is silent again.
     fn on_sign_of_life(&self) -> Option<Action> {
         let (fence, facts) = (self.fence, self.facts);
         let running = self.is_running();
@@ -285,35 +306,38 @@ impl<'a> Step<'a> {
         }))
     }
 
-    /// Checks what every step needs before the release is complete, and before a power-on.
-    fn permission(&self) -> Result<&'a Policy, Reason> {
+    /// Returns the policy, unless something stops the fence. Every step of a release needs this
+    /// check, and so do a power-on and a Node's deletion. The first blocker becomes the reason.
+    fn check_blockers(&self) -> Result<&'a Policy, Reason> {
         let node = &self.facts.node;
         let policy = self.facts.policy.as_ref().map_err(|reason| *reason)?;
         let leader = self.facts.leader;
-        // An operator who knows that the machine is off needs no leader to agree. A repair asks the
-        // leader before each command.
-        let confirmed =
-            is_unreachable(self.facts) || self.is_confirmed() || self.fence.is_repairing();
-        let blocks = [
+        // An operator's confirmation does not need the leader's verdict. A repair checks the
+        // leader's verdict before each command, in `check_repair_power_off`.
+        let is_failure_confirmed = is_unreachable(self.facts)
+            || self.has_operator_confirmation()
+            || self.fence.is_repairing();
+        let blockers = [
             (node.held, Reason::Held),
-            (leader.is_some_and(|it| it.paused), Reason::Paused),
+            (leader.is_some_and(|leader| leader.paused), Reason::Paused),
             (node.in_maintenance, Reason::Maintenance),
             (
-                leader.is_some_and(|it| it.circuit_breaker),
+                leader.is_some_and(|leader| leader.circuit_breaker),
                 Reason::CircuitBreaker,
             ),
             (node.taint.foreign, Reason::ForeignTaint),
-            (!confirmed, Reason::NotConfirmed),
+            (!is_failure_confirmed, Reason::NotConfirmed),
             (
                 !policy.enforce && self.fence.phase != Phase::Pending,
                 Reason::Observing,
             ),
         ];
-        let block = blocks.into_iter().find(|(applies, _)| *applies);
-        block.map_or(Ok(policy), |(_, reason)| Err(reason))
+        let blocker = blockers.into_iter().find(|(applies, _)| *applies);
+        blocker.map_or(Ok(policy), |(_, reason)| Err(reason))
     }
 
-    /// Checks what a step needs that touches the machine, which an operator may be working on.
+    /// Blocks power commands and the Node's deletion during a drain, because an operator may be
+    /// working on the machine.
     fn check_drain(&self) -> Result<(), Reason> {
         if self.circumstances.has_drain_condition {
             return Err(Reason::Maintenance);
@@ -321,11 +345,12 @@ impl<'a> Step<'a> {
         Ok(())
     }
 
-    fn is_confirmed(&self) -> bool {
-        // A confirmation is false if the host has answered since.
+    /// Returns whether an operator has recently confirmed, for this episode, that the machine is off.
+    fn has_operator_confirmation(&self) -> bool {
+        // In a repair, a confirmation from before the silence is wrong: the host has answered since.
         let follows_silence = |time| {
             let repair = self.fence.repair.as_ref();
-            repair.is_none_or(|it| it.silent_time.is_some_and(|silent| silent <= time))
+            repair.is_none_or(|repair| repair.silent_time.is_some_and(|silent| silent <= time))
         };
         self.facts.confirmed_off.is_some_and(|(episode, time)| {
             episode == self.fence.episode
@@ -334,36 +359,39 @@ impl<'a> Step<'a> {
         })
     }
 
-    fn devices(&self) -> Option<&'a [Device]> {
+    /// Returns each method's reading, unless they are too old to be proof.
+    fn fresh_readings(&self) -> Option<&'a [Device]> {
         let readings = self.facts.readings.as_ref()?;
         (readings.age <= PROOF_MAX_AGE).then_some(&readings.devices[..])
     }
 
+    /// Combines the readings. An operator's confirmation counts only if no method reports a state.
     fn proof(&self) -> Proof<'a> {
-        let Some(devices) = self.devices() else {
-            return Proof::Unread;
+        let Some(devices) = self.fresh_readings() else {
+            return Proof::NeedsReading;
         };
         let reporting = |power| devices.iter().find(|device| device.power == power);
         // `On` wins: a machine with two power supplies runs while one outlet is off.
         match (reporting(Power::On), reporting(Power::Off)) {
-            (Some(_), _) if self.delay_ended_after_reading() => Proof::Unread,
+            (Some(_), _) if self.delay_ended_after_reading() => Proof::NeedsReading,
             (Some(_), _) => Proof::On(devices),
             (None, Some(device)) => Proof::Off(&device.method),
-            (None, None) if self.is_confirmed() => Proof::Off(OPERATOR),
+            (None, None) if self.has_operator_confirmation() => Proof::Off(OPERATOR),
             (None, None) => Proof::Missing,
         }
     }
 
-    /// Returns the device that may cut the power now, preferring those from index `from` on.
-    fn switch(
+    /// Runs the last checks before a power cut, and returns the device to use. The search starts at
+    /// `first_index`, and wraps around. Every [`Action::PowerOff`] passes through here.
+    fn choose_device_to_cut(
         &self,
         policy: &Policy,
         devices: &'a [Device],
-        from: usize,
+        first_index: usize,
     ) -> Result<&'a Device, Reason> {
         self.check_drain()?;
-        let mut order = devices.iter().skip(from).chain(devices);
-        let device = order.find(|device| device.can_switch && device.power == Power::On);
+        let mut candidates = devices.iter().skip(first_index).chain(devices);
+        let device = candidates.find(|device| device.can_switch && device.power == Power::On);
         let device = device.ok_or(Reason::StillOn)?;
         let repairing = self.fence.is_repairing();
         if !repairing && !is_unreachable(self.facts) {
@@ -373,12 +401,13 @@ impl<'a> Step<'a> {
             return Err(Reason::QuorumAtRisk);
         }
         if repairing {
-            return self.may_cut_running_host(policy).map(|()| device);
+            return self.check_repair_power_off(policy).map(|()| device);
         }
         self.check_delay(policy).map(|()| device)
     }
 
-    fn command(&self, command: Action) -> Action {
+    /// Returns `command`, or waits if the last power command was within [`COMMAND_INTERVAL`].
+    fn rate_limit(&self, command: Action) -> Action {
         let since = self.facts.since_command;
         if since.is_some_and(|since| since < COMMAND_INTERVAL) {
             Action::Wait
@@ -387,58 +416,61 @@ impl<'a> Step<'a> {
         }
     }
 
-    /// The phases `Pending` and `Admitted`.
+    /// The phases `Pending` and `Admitted`: checks the limits, reserves a place in the budget, checks
+    /// the limits again, and only then starts to act.
     fn admit(&self, policy: &Policy) -> Result<Action, Reason> {
         let (fence, facts) = (self.fence, self.facts);
-        // A reboot needs no place in the budget and no switch, so their lack must not stall it.
-        let is_routine = self.is_planned() || self.circumstances.has_drain_condition;
+        // A node that only reboots needs neither budget nor a method that can cut its power. So the
+        // delay is checked first, and the lack of either does not stall its fence.
+        let may_be_rebooting = self.is_planned() || self.circumstances.has_drain_condition;
         match self.proof() {
-            Proof::Unread if is_routine => return Ok(Action::ReadPower),
-            Proof::On(_) if is_routine => self.check_drain().and(self.check_delay(policy))?,
+            Proof::NeedsReading if may_be_rebooting => return Ok(Action::ReadPower),
+            Proof::On(_) if may_be_rebooting => self.check_drain().and(self.check_delay(policy))?,
             _ => {}
         }
-        let recent = |start: &&i64| facts.now - **start < policy.repeat_window_s;
-        let repeats = fence.start_times.iter().filter(recent).count();
-        if repeats >= policy.repeat_limit && !self.is_confirmed() {
+        let is_in_window = |start: &&i64| facts.now - **start < policy.repeat_window_s;
+        let repeats = fence.start_times.iter().filter(is_in_window).count();
+        if repeats >= policy.repeat_limit && !self.has_operator_confirmation() {
             return Err(Reason::RepeatLimit);
         }
-        let admitted =
+        let is_admitted =
             fence.phase == Phase::Admitted && fence.policy.as_ref() == Some(&policy.name);
-        // Of admitted fences that compete, those later in the alphabet give up their place.
-        let precedes = |other: &Other| !admitted || other.name < facts.node.name;
-        budget::check(facts, policy, precedes)?;
+        // If admitted fences compete, the one whose node comes first in the alphabet keeps its place.
+        let has_priority = |other: &Other| !is_admitted || other.name < facts.node.name;
+        budget::check(facts, policy, has_priority)?;
         let (phase, reason, method) = match self.proof() {
-            Proof::Unread => return Ok(Action::ReadPower),
+            Proof::NeedsReading => return Ok(Action::ReadPower),
             Proof::Missing => return Err(Reason::NoProof),
             Proof::Off(_) if fence.is_repairing() => return Err(Reason::AwaitingSilence),
             Proof::Off(method) => (Phase::Releasing, Reason::ProvenOff, method),
             Proof::On(devices) => {
-                let device = self.switch(policy, devices, 0)?;
+                let device = self.choose_device_to_cut(policy, devices, 0)?;
                 (Phase::PoweringOff, Reason::PoweringOff, &*device.method)
             }
         };
-        budget::check_cooldown(fence, facts, policy, precedes)?;
+        budget::check_cooldown(fence, facts, policy, has_priority)?;
         if !policy.enforce {
-            let off = phase == Phase::Releasing;
-            return Err(if off {
+            let is_off = phase == Phase::Releasing;
+            return Err(if is_off {
                 Reason::WouldRelease
             } else {
                 Reason::WouldPowerOff
             });
         }
-        if !admitted {
+        if !is_admitted {
             return Ok(self.save(|next| {
                 (next.phase, next.reason) = (Phase::Admitted, Reason::Admitted);
                 next.policy = Some(policy.name.clone());
             }));
         }
-        let alone = budget::check(facts, policy, |_| true).and(budget::check_cooldown(
+        // A competitor without priority may not have seen this fence, and may be about to act.
+        let room_beside_all = budget::check(facts, policy, |_| true).and(budget::check_cooldown(
             fence,
             facts,
             policy,
             |_| true,
         ));
-        if alone.is_err() {
+        if room_beside_all.is_err() {
             return Ok(Action::Wait);
         }
         Ok(self.act(phase, reason, method))
@@ -448,46 +480,47 @@ impl<'a> Step<'a> {
     fn power_off(&self, policy: &Policy) -> Result<Action, Reason> {
         let (fence, facts) = (self.fence, self.facts);
         let elapsed = facts.now - fence.power_off_time.unwrap_or_default();
-        let trying = if fence.reason == Reason::PowerOffTimedOut {
+        let current_reason = if fence.reason == Reason::PowerOffTimedOut {
             Reason::PowerOffTimedOut
         } else {
             Reason::PoweringOff
         };
         let since_command = facts.since_command.unwrap_or(facts.watched);
         let devices = match self.proof() {
-            // The pods of a repaired node are down from the command on.
-            Proof::Unread if fence.repair.is_some() => return Ok(Action::ReadPower),
-            // The device gets time to obey, and the next command follows a new reading.
-            Proof::Unread => return Ok(self.command(Action::ReadPower)),
+            // A repair's command takes running pods down, so the power is read without a pause.
+            Proof::NeedsReading if fence.repair.is_some() => return Ok(Action::ReadPower),
+            // The device gets time to carry out the command, and the next one follows a new reading.
+            Proof::NeedsReading => return Ok(self.rate_limit(Action::ReadPower)),
             Proof::Off(_) if fence.is_repairing() => return Err(Reason::AwaitingSilence),
             Proof::Off(method) => return Ok(self.act(Phase::Releasing, Reason::ProvenOff, method)),
-            Proof::Missing if since_command < PROOF_EXPECTED_WITHIN => return Err(trying),
+            Proof::Missing if since_command < PROOF_EXPECTED_WITHIN => return Err(current_reason),
             Proof::Missing => return Err(Reason::NoProof),
             Proof::On(devices) => devices,
         };
         let is_current = |device: &Device| fence.method.as_ref() == Some(&device.method);
         let current = devices.iter().position(is_current).unwrap_or_default();
         let timed_out = elapsed >= devices[current].timeout_s;
-        let device = self.switch(policy, devices, current + usize::from(timed_out))?;
+        let device =
+            self.choose_device_to_cut(policy, devices, current + usize::from(timed_out))?;
         let reason = if timed_out {
             Reason::PowerOffTimedOut
         } else {
-            trying
+            current_reason
         };
         if timed_out || !is_current(device) || fence.reason != reason {
             return Ok(self.act(Phase::PoweringOff, reason, &device.method));
         }
-        Ok(self.command(Action::PowerOff(device.method.clone())))
+        Ok(self.rate_limit(Action::PowerOff(device.method.clone())))
     }
 
-    /// The phase `Releasing`.
+    /// The phase `Releasing`. The taint and the pod deletions each need their own fresh proof.
     fn release(&self) -> Result<Action, Reason> {
         let node = &self.facts.node;
         if node.taint.ours && !node.has_pods {
             return Ok(self.enter(Phase::Released, Reason::AwaitingReturn));
         }
         Ok(match self.proof() {
-            Proof::Unread => Action::ReadPower,
+            Proof::NeedsReading => Action::ReadPower,
             Proof::Missing => return Err(Reason::NoProof),
             Proof::On(_) => self.enter(Phase::Aborted, Reason::ProofLost),
             Proof::Off(_) if node.taint.ours => Action::ReleasePods,
@@ -509,7 +542,7 @@ impl<'a> Step<'a> {
         if !rebooted && node.ready == Ready::True {
             return self.wait(Reason::NotRebooted);
         }
-        let wanted = match self.facts.policy.as_ref().map(|policy| policy.power_on) {
+        let wants_power_on = match self.facts.policy.as_ref().map(|policy| policy.power_on) {
             Ok(PowerOn::Always) => true,
             Ok(PowerOn::AfterPowerOff) => fence.power_off_time.is_some(),
             Ok(PowerOn::Never) | Err(_) => false,
@@ -517,7 +550,7 @@ impl<'a> Step<'a> {
         if fence.phase == Phase::Returning || self.is_running() {
             return self.wait(self.awaiting_boot());
         }
-        let next = if wanted {
+        let next = if wants_power_on {
             self.power_on()
         } else {
             self.delete_node()
@@ -534,23 +567,24 @@ impl<'a> Step<'a> {
         }
     }
 
+    /// The phase `Released`, for a machine that the `powerOn` setting covers.
     fn power_on(&self) -> Result<Action, Reason> {
         if self.is_planned() || self.circumstances.being_removed {
             return Err(Reason::LeftOff);
         }
-        self.permission()?;
+        self.check_blockers()?;
         self.check_drain()?;
         if self.facts.node.has_pods || self.facts.node.has_attachments {
             return Err(Reason::AwaitingDetach);
         }
-        let Some(devices) = self.devices() else {
+        let Some(devices) = self.fresh_readings() else {
             return Ok(Action::ReadPower);
         };
         // Every feed is switched on, also after the first has started the machine.
         let device = devices
             .iter()
-            .find(|it| it.can_switch && it.power == Power::Off);
-        if device.is_none() && devices.iter().any(|it| it.power == Power::On) {
+            .find(|device| device.can_switch && device.power == Power::Off);
+        if device.is_none() && devices.iter().any(|device| device.power == Power::On) {
             return Ok(self.enter(Phase::Returning, self.awaiting_boot()));
         }
         let device = device.ok_or(Reason::CannotPowerOn)?;
@@ -558,7 +592,7 @@ impl<'a> Step<'a> {
         if self.fence.reason != self.awaiting_boot() {
             return Err(self.awaiting_boot());
         }
-        Ok(self.command(Action::PowerOn(device.method.clone())))
+        Ok(self.rate_limit(Action::PowerOn(device.method.clone())))
     }
 }
 

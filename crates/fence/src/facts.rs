@@ -1,4 +1,4 @@
-//! Everything that a decision depends on.
+//! Defines the facts: everything about the cluster and the devices that a decision depends on.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ pub struct Facts {
     pub node: Node,
     /// The node's policy, or why it has none that fences.
     pub policy: Result<Policy, Reason>,
-    /// The leading aggregator's answer; `None` if there was none.
+    /// The leading aggregator's view of the node; `None` if it did not answer.
     pub leader: Option<Leader>,
     /// The fences of all other nodes, read after this node's own.
     pub others: Vec<Other>,
@@ -56,7 +56,7 @@ pub struct Deletion {
 pub struct Reservation {
     /// When it was reserved, as Unix time.
     pub time: i64,
-    /// Whether it is that of this very Node object.
+    /// Whether it was reserved for the Node with this UID.
     pub of_this_node: bool,
 }
 
@@ -143,10 +143,10 @@ pub enum PowerOn {
     Always,
 }
 
-/// What the leading aggregator reports.
+/// The leading aggregator's view of one node, and whether it reports anything that stops a fence.
 #[derive(Clone, Copy, Debug)]
 pub struct Leader {
-    /// Its verdict on this very Node object.
+    /// Its verdict on the Node with this UID.
     pub verdict: Verdict,
     /// What it knows about the host and its kubelet.
     pub host: Host,

@@ -1,4 +1,4 @@
-//! The stored state of a fence.
+//! Defines the state of a fence that its `NodeFence` stores.
 
 use crate::Reason;
 
@@ -94,7 +94,7 @@ impl Fence {
     #[must_use]
     pub fn is_repairing(&self) -> bool {
         let repair = self.repair.as_ref();
-        repair.is_some_and(|it| it.silent_time.is_none())
+        repair.is_some_and(|repair| repair.silent_time.is_none())
     }
 }
 

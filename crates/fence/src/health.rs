@@ -1,4 +1,4 @@
-//! The facts about a node whose host answers, and how long they have lasted.
+//! Defines the facts that a repair depends on, and measures how long unhealthy conditions have lasted.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use crate::decide::repair::{is_exempt, is_pool_unhealthy};
 use crate::{Facts, Fence, Phase, Ready};
 
 /// A node that was not read for this long may have recovered in between.
-const GAP_MAX: Duration = Duration::from_secs(30);
+const READ_GAP_MAX: Duration = Duration::from_secs(30);
 
 /// What a repair depends on. The default is a healthy node in a healthy pool.
 #[derive(Clone, Debug, Default)]
@@ -54,7 +54,7 @@ impl Peer {
     /// about the pool, so only a repair that has acted on it counts.
     #[must_use]
     pub fn excused(mut fence: Option<Fence>) -> Self {
-        if let Some(fence) = fence.as_mut().filter(|it| it.phase == Phase::Pending) {
+        if let Some(fence) = fence.as_mut().filter(|fence| fence.phase == Phase::Pending) {
             fence.repair = None;
         }
         Self {
@@ -84,37 +84,41 @@ pub enum Host {
 
 /// Times a node's symptoms on the fencer's own monotonic clock.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Timers {
+pub(crate) struct SymptomTimers {
     last_read: Duration,
     /// When each symptom was first read, by its condition, its onset and the last heartbeat of a
     /// node that is Unknown.
-    since: BTreeMap<[String; 3], Duration>,
+    first_read: BTreeMap<[String; 3], Duration>,
+    /// Since when the rest of the pool has been healthy.
     alone_since: Option<Duration>,
 }
 
-impl Timers {
+impl SymptomTimers {
     /// Fills in [`Health::overdue`] and [`Health::alone_for`].
     pub(crate) fn update(&mut self, now: Duration, facts: &mut Facts) {
-        let mut before = std::mem::take(self);
+        let mut previous = std::mem::take(self);
         // swimlet marks dead kubelets during a shared cause, which must not bring their power cut forward.
-        let shares_a_cause = facts.node.ready == Ready::Unknown
+        let has_shared_cause = facts.node.ready == Ready::Unknown
             && facts
                 .leader
                 .is_some_and(|leader| leader.host == Host::SharedCause);
-        if now.saturating_sub(before.last_read) > GAP_MAX || is_exempt(facts) || shares_a_cause {
-            before = Self::default();
+        if now.saturating_sub(previous.last_read) > READ_GAP_MAX
+            || is_exempt(facts)
+            || has_shared_cause
+        {
+            previous = Self::default();
         }
         self.last_read = now;
-        self.alone_since = (!is_pool_unhealthy(facts)).then(|| before.alone_since.unwrap_or(now));
+        self.alone_since = (!is_pool_unhealthy(facts)).then(|| previous.alone_since.unwrap_or(now));
         let heartbeat = match facts.node.ready {
             Ready::True | Ready::False => "",
             Ready::Marked | Ready::Unknown => &facts.node.heartbeat,
         };
         let overdue = facts.health.symptoms.iter().filter_map(|symptom| {
             let key = [&symptom.condition, &symptom.onset, heartbeat].map(str::to_owned);
-            let since = before.since.get(&key).copied().unwrap_or(now);
-            self.since.insert(key, since);
-            now.saturating_sub(since).checked_sub(symptom.duration)
+            let first_read = previous.first_read.get(&key).copied().unwrap_or(now);
+            self.first_read.insert(key, first_read);
+            now.saturating_sub(first_read).checked_sub(symptom.duration)
         });
         facts.health.overdue = overdue.max();
         facts.health.alone_for = now.saturating_sub(self.alone_since.unwrap_or(now));

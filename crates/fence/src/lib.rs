@@ -12,7 +12,33 @@
 //!
 //! Silence, or an unhealthy condition, only starts a fence. Only a fresh reading of `Off`, or an
 //! operator's confirmation, releases anything. [`Memory::assess`] decides which readings count.
-//! The circumstances tell routine work from a failure.
+//! The circumstances distinguish a node that left on purpose from one that failed.
+//!
+//! # Reading order
+//!
+//! 1. `fence`, `facts` and `reason`: the stored state, the inputs, and the reasons to wait.
+//! 2. `decide`: the rules for each phase, with `budget` for the limits that fences share.
+//! 3. `proof` and `memory`: which readings are proof, and for how long.
+//! 4. `circumstances`: reboots, drains and scale-downs.
+//! 5. `health` and `decide::repair`, `decide::deletion` and `decide::early`: the optional features.
+//!
+//! # The checks before a power cut
+//!
+//! Only `Step::power_off` in `decide` returns [`Action::PowerOff`]. These checks come first, and all
+//! but the limits are repeated before each command:
+//!
+//! | function | requires |
+//! | --- | --- |
+//! | `Step::on_sign_of_life` | no heartbeat, and no answer to a peer, during this episode |
+//! | `Step::check_blockers` | a policy in `Enforce` mode; no hold, pause, maintenance, circuit breaker or foreign taint |
+//! | `Step::admit`, `budget` | the limits: `repeatLimit`, `maxFenced`, the cool-down, and one control-plane node at a time |
+//! | `Step::proof` | a reading of `On` that is at most [`PROOF_MAX_AGE`] old |
+//! | `Step::choose_device_to_cut` | no drain condition, the leader's verdict `Unreachable`, and a control-plane majority without the node |
+//! | `Step::check_delay` | that the machine has been on for the whole power-off delay |
+//!
+//! A repair cuts the power of a host that answers. For it, `Step::reason_to_abort` and
+//! `Step::check_repair_power_off` replace the signs of life, the verdict `Unreachable` and
+//! `Step::check_delay`.
 
 mod budget;
 mod circumstances;

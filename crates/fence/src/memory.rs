@@ -1,18 +1,19 @@
-//! What a fencer remembers about one node between decisions.
+//! Keeps one node's timers and power readings between decisions, and discards readings once used.
 
 use std::time::Duration;
 
-use crate::health::Timers;
-use crate::proof::History;
+use crate::health::SymptomTimers;
+use crate::proof::ReadingHistory;
 use crate::{Action, Device, Doubt, Evidence, Facts, Fence, OFF_MUST_LAST, Phase, Power, Readings};
 
-/// How long a reading serves a waiting fence, within [`ACTIVE_FOR`] of the episode's start or of a
-/// command. Later it serves until it expires. Many BMCs log every request as a login.
+/// How often a waiting fence reads the power, within [`FREQUENT_READS_FOR`] of the episode's start or
+/// of a command. Later it reads only when a reading expires, because many BMCs log every request as a
+/// login.
 const READ_INTERVAL: Duration = Duration::from_secs(5);
-const ACTIVE_FOR: Duration = Duration::from_secs(60);
+const FREQUENT_READS_FOR: Duration = Duration::from_secs(60);
 /// A machine that was not read for this long may have been off in between. A waiting fence reads
 /// three times as often.
-const UNREAD_MAX: Duration = Duration::from_secs(60);
+const READ_GAP_MAX: Duration = Duration::from_secs(60);
 
 /// The times and readings of one fence that are not stored. Losing them is safe: the delays start
 /// again, and the power is read again.
@@ -22,19 +23,22 @@ const UNREAD_MAX: Duration = Duration::from_secs(60);
 pub struct Memory {
     /// The `NodeFence`'s UID and its episode.
     episode: Option<(String, i64)>,
-    since: Duration,
+    /// When this process first saw the episode, or saw a repaired node fall silent.
+    episode_start: Duration,
     last_command: Option<Duration>,
+    /// When the current unbroken series of readings of `On` began.
     on_since: Option<Duration>,
     last_read: Duration,
+    /// The latest readings, and when their first request was sent.
     readings: Option<(Duration, Vec<Device>)>,
     /// Whether the fence has waited since the readings.
-    waited: bool,
+    has_waited: bool,
     /// Whether the readings are proof that will expire.
-    expiring: bool,
-    history: History,
+    is_proof_expiring: bool,
+    history: ReadingHistory,
     /// Whether the fence was a repair of a host that answers, when it was last read.
-    repairing: bool,
-    timers: Timers,
+    was_repairing: bool,
+    symptom_timers: SymptomTimers,
 }
 
 impl Memory {
@@ -44,21 +48,24 @@ impl Memory {
         if self.episode != episode {
             *self = Self {
                 episode,
-                since: now,
+                episode_start: now,
                 ..Self::default()
             };
         }
         let age = |then| now.saturating_sub(then);
-        let is_active = age(self.last_command.unwrap_or(self.since)) < ACTIVE_FOR;
+        let reads_frequently =
+            age(self.last_command.unwrap_or(self.episode_start)) < FREQUENT_READS_FOR;
         let is_due = |(began, _): &mut (Duration, _)| age(*began) >= READ_INTERVAL;
-        if self.waited && is_active {
+        if self.has_waited && reads_frequently {
             self.readings.take_if(is_due);
         }
         // The cool-down would outlast such a proof, and the node would never be released.
-        if let (Ok(policy), Some(_), true) = (&mut facts.policy, &self.readings, self.expiring) {
+        if let (Ok(policy), Some(_), true) =
+            (&mut facts.policy, &self.readings, self.is_proof_expiring)
+        {
             policy.cooldown_s = 0;
         }
-        facts.watched = age(self.since);
+        facts.watched = age(self.episode_start);
         facts.since_command = self.last_command.map(age);
         facts.readings = self.readings.clone().map(|(began, devices)| Readings {
             age: age(began),
@@ -72,18 +79,20 @@ impl Memory {
         let Some(fence) = fence.filter(|fence| fence.repair.is_some()) else {
             return;
         };
-        self.timers.update(now, facts);
+        self.symptom_timers.update(now, facts);
         // Signs of life and the power-off delay count from the start of the silence.
-        if self.repairing && !fence.is_repairing() {
-            (self.since, facts.watched) = (now, Duration::ZERO);
+        if self.was_repairing && !fence.is_repairing() {
+            (self.episode_start, facts.watched) = (now, Duration::ZERO);
             (self.on_since, self.readings, facts.readings) = (None, None, None);
         }
-        self.repairing = fence.is_repairing();
-        // The pods served until the command, so the proof is read as soon as it can exist.
-        let just_cut = fence.phase == Phase::PoweringOff
-            && facts.since_command.is_some_and(|it| it < OFF_MUST_LAST * 2);
+        self.was_repairing = fence.is_repairing();
+        // The command took running pods down, so the power is read as soon as a reading can be proof.
+        let was_just_cut = fence.phase == Phase::PoweringOff
+            && facts
+                .since_command
+                .is_some_and(|elapsed| elapsed < OFF_MUST_LAST * 2);
         let is_due = |(began, _): &mut (Duration, _)| self.history.may_prove_more(*began, now);
-        if just_cut && self.waited && self.readings.take_if(is_due).is_some() {
+        if was_just_cut && self.has_waited && self.readings.take_if(is_due).is_some() {
             facts.readings = None;
         }
     }
@@ -97,14 +106,16 @@ impl Memory {
         mut readings: Vec<(Device, Evidence)>,
     ) -> Vec<(String, Doubt)> {
         // The power-off delay starts again unless a method reports `On`.
-        self.store(began, readings.iter().map(|it| it.0.clone()).collect());
+        let devices = readings.iter().map(|(device, _)| device.clone());
+        self.store_readings(began, devices.collect());
         let doubts = self.history.assess(began, fence, &mut readings);
-        let expires = |(device, evidence): &(Device, Evidence)| {
+        let is_expiring_proof = |(device, evidence): &(Device, Evidence)| {
             (device.power, *evidence) == (Power::Off, Evidence::Expiring)
         };
-        self.expiring =
-            readings.iter().any(expires) && readings.iter().all(|it| it.0.power != Power::On);
-        self.readings = Some((began, readings.into_iter().map(|it| it.0).collect()));
+        self.is_proof_expiring = readings.iter().any(is_expiring_proof)
+            && readings.iter().all(|(device, _)| device.power != Power::On);
+        let devices = readings.into_iter().map(|(device, _)| device);
+        self.readings = Some((began, devices.collect()));
         doubts
     }
 
@@ -116,35 +127,35 @@ impl Memory {
 
     /// Records that this method found the machine running, and cut its power.
     pub fn cut(&mut self, method: &str) {
-        self.history.cut(method);
+        self.history.record_power_cut(method);
     }
 
     /// Like [`assess`](Self::assess), for readings in which every `Off` is proof.
     #[deprecated(note = "use `Memory::assess`; this accepts every `Off` as proof")]
     pub fn record(&mut self, began: Duration, devices: Vec<Device>) {
-        self.store(began, devices);
+        self.store_readings(began, devices);
     }
 
-    fn store(&mut self, began: Duration, devices: Vec<Device>) {
+    fn store_readings(&mut self, began: Duration, devices: Vec<Device>) {
         let is_on = devices.iter().any(|device| device.power == Power::On);
         // A slow command is no gap, or each method would have to wait for the delay again.
         let last_contact = self.last_read.max(self.last_command.unwrap_or_default());
-        let is_unbroken = began.saturating_sub(last_contact) < UNREAD_MAX;
+        let is_unbroken = began.saturating_sub(last_contact) < READ_GAP_MAX;
         let since = self.on_since.filter(|_| is_unbroken).unwrap_or(began);
         (self.on_since, self.last_read) = (is_on.then_some(since), began);
         self.readings = Some((began, devices));
-        (self.waited, self.expiring) = (false, false);
+        (self.has_waited, self.is_proof_expiring) = (false, false);
     }
 
-    /// Records that an action was attempted, whatever its outcome. A reading serves for at most one
+    /// Records that an action was attempted, whatever its outcome. A reading is used for at most one
     /// release step or command.
     pub fn attempted(&mut self, now: Duration, action: &Action) {
         match action {
             Action::Save(_) | Action::ReadPower | Action::ReserveDeletion => {}
-            Action::Wait => self.waited = true,
+            Action::Wait => self.has_waited = true,
             Action::PowerOff(_) | Action::PowerOn(_) => {
                 (self.last_command, self.readings) = (Some(now), None);
-                self.history.commanded();
+                self.history.record_command();
             }
             _ => self.readings = None,
         }

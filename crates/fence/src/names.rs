@@ -1,10 +1,10 @@
-//! The names that the fencer writes to the cluster and that other commands read.
+//! Defines the names that the fencer writes to the cluster and that other commands read.
 
 /// The fencers' Lease.
 pub const LEASE: &str = "swimlet-fencer";
 /// The key of the taint that releases a node's volumes.
 pub const TAINT_KEY: &str = "node.kubernetes.io/out-of-service";
-/// The value that tells the fencer's taint from one that an operator has set.
+/// The value that distinguishes the fencer's taint from one that an operator has set.
 pub const TAINT_VALUE: &str = "swimlet";
 /// The effect of the fencer's taint.
 pub const TAINT_EFFECT: &str = "NoSchedule";

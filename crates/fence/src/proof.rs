@@ -1,4 +1,4 @@
-//! When a device's `Off` is proof that the machine cannot run again without booting.
+//! Decides when a device's `Off` is proof that the machine cannot run again without booting.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -64,27 +64,27 @@ impl Doubt {
 
 /// What earlier readings and commands of one episode have shown, by method.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct History {
+pub(crate) struct ReadingHistory {
     /// The first reading of `Off` since the last command or reading of `On`.
     off_since: BTreeMap<String, Duration>,
     /// The methods that cut the power of the running machine, and have not reported `On` since.
-    cut: BTreeSet<String>,
+    cut_by: BTreeSet<String>,
 }
 
-impl History {
-    pub(crate) fn commanded(&mut self) {
+impl ReadingHistory {
+    pub(crate) fn record_command(&mut self) {
         self.off_since.clear();
     }
 
     /// Returns whether a reading at `now` may prove more than the one at `began`: no method has
     /// reported `Off` yet, or an `Off` has just lasted.
     pub(crate) fn may_prove_more(&self, began: Duration, now: Duration) -> bool {
-        let mut lasted = self.off_since.values().map(|since| *since + OFF_MUST_LAST);
-        self.off_since.is_empty() || lasted.any(|at| began < at && at <= now)
+        let mut proof_times = self.off_since.values().map(|since| *since + OFF_MUST_LAST);
+        self.off_since.is_empty() || proof_times.any(|at| began < at && at <= now)
     }
 
-    pub(crate) fn cut(&mut self, method: &str) {
-        self.cut.insert(method.to_owned());
+    pub(crate) fn record_power_cut(&mut self, method: &str) {
+        self.cut_by.insert(method.to_owned());
     }
 
     /// Turns each `Off` that is not proof into `Unknown`, and returns those methods.
@@ -94,32 +94,34 @@ impl History {
         fence: &Fence,
         readings: &mut [(Device, Evidence)],
     ) -> Vec<(String, Doubt)> {
-        let unknown_feed = readings.iter().any(|(device, evidence)| {
+        let has_unknown_feed = readings.iter().any(|(device, evidence)| {
             (device.power, *evidence) == (Power::Unknown, Evidence::Feeds)
         });
-        let has_power = readings.iter().any(|it| it.1 == Evidence::PowerRemains);
+        let has_power = readings
+            .iter()
+            .any(|(_, evidence)| *evidence == Evidence::PowerRemains);
         let mut doubts = Vec::new();
         for (device, evidence) in readings {
             if device.power == Power::On {
                 self.off_since.remove(&device.method);
-                self.cut.remove(&device.method);
+                self.cut_by.remove(&device.method);
             }
             if device.power != Power::Off {
                 continue;
             }
             let since = *self.off_since.entry(device.method.clone()).or_insert(began);
-            let lasted = began.saturating_sub(since) >= OFF_MUST_LAST;
+            let has_lasted = began.saturating_sub(since) >= OFF_MUST_LAST;
             let maybe_suspended = self.may_be_suspended(fence, &device.method, *evidence);
             // Powering a suspended machine on would resume it.
             device.can_switch &= !maybe_suspended;
             let doubt = match evidence {
                 _ if has_power => Doubt::PowerRemains,
-                Evidence::Feeds if unknown_feed => Doubt::OtherFeed,
+                Evidence::Feeds if has_unknown_feed => Doubt::OtherFeed,
                 Evidence::OffOrSuspended { accepted: false } if maybe_suspended => {
                     Doubt::MaybeSuspended
                 }
                 Evidence::Expiring => continue,
-                _ if fence.phase == Phase::PoweringOff && !lasted => Doubt::TooRecent,
+                _ if fence.phase == Phase::PoweringOff && !has_lasted => Doubt::TooRecent,
                 _ => continue,
             };
             device.power = Power::Unknown;
@@ -128,6 +130,8 @@ impl History {
         doubts
     }
 
+    /// Returns whether this method's `Off` may be a suspended machine. It is not if the method itself
+    /// stopped the running machine.
     fn may_be_suspended(&self, fence: &Fence, method: &str, evidence: Evidence) -> bool {
         let Evidence::OffOrSuspended { accepted } = evidence else {
             return false;
@@ -137,6 +141,6 @@ impl History {
             && fence.phase.allows_taint()
             && fence.power_off_time.is_some()
             && fence.method.as_deref() == Some(method);
-        !cut_earlier && !self.cut.contains(method)
+        !cut_earlier && !self.cut_by.contains(method)
     }
 }

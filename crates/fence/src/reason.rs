@@ -1,4 +1,4 @@
-//! Why a fence is in its phase.
+//! Lists the reasons for which a fence is in its phase, and when each makes the fence stalled.
 
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ macro_rules! reasons {
                 match self { $(Self::$name => $message,)* }
             }
 
-            const fn patience(self) -> Option<Duration> {
+            const fn stall_time(self) -> Option<Duration> {
                 match self { $(Self::$name => $stalls,)* }
             }
         }
@@ -100,19 +100,23 @@ impl Reason {
     #[must_use]
     #[deprecated(note = "use `Reason::is_stalled_after`; most reasons stall only after a while")]
     pub const fn is_stalled(self) -> bool {
-        matches!(self.patience(), Some(patience) if patience.is_zero())
+        matches!(self.stall_time(), Some(stall_time) if stall_time.is_zero())
     }
 
     /// Returns whether a fence that has been in its phase for this long is unlikely to continue
     /// without an operator.
     #[must_use]
     pub fn is_stalled_after(self, in_phase: Duration) -> bool {
-        self.patience().is_some_and(|patience| in_phase >= patience)
+        self.stall_time()
+            .is_some_and(|stall_time| in_phase >= stall_time)
     }
 
     /// Returns the reason with this name.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
-        Self::ALL.iter().copied().find(|it| it.as_str() == name)
+        Self::ALL
+            .iter()
+            .copied()
+            .find(|reason| reason.as_str() == name)
     }
 }

@@ -1,5 +1,5 @@
-//! How long a silent machine stays on. Only the time in which it is known to have been on counts, so
-//! that a machine that has just started gets the time to boot.
+//! Decides how long a silent machine stays on. The delay counts only while the machine is known to be
+//! on, so that a machine that has just started gets the time to boot.
 
 use std::time::Duration;
 
@@ -7,6 +7,7 @@ use super::Step;
 use crate::{Policy, Reason};
 
 impl Step<'_> {
+    /// Returns the power-off delay that applies to the node, and the reason to show during it.
     fn delay(&self, policy: &Policy) -> (Duration, Reason) {
         let planned = self.circumstances.planned_power_off_delay;
         if self.is_planned() && planned > policy.power_off_delay {
@@ -16,9 +17,10 @@ impl Step<'_> {
         }
     }
 
+    /// Fails until the machine has been on for the whole delay.
     pub(super) fn check_delay(&self, policy: &Policy) -> Result<(), Reason> {
         let (delay, reason) = self.delay(policy);
-        let on_for = self.facts.readings.as_ref().map(|it| it.on_for);
+        let on_for = self.facts.readings.as_ref().map(|readings| readings.on_for);
         if on_for.unwrap_or_default() < delay {
             return Err(reason);
         }

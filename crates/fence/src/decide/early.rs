@@ -1,7 +1,7 @@
-//! When a node's mark need not wait for its delay: the fence would release the node at once if it
-//! were marked. Every rule of a release therefore applies, and none of this commands or stores anything.
+//! Decides when proof ends a node mark delay: only if the fence would release the node at once if it
+//! were marked. Every rule of a release therefore applies. Nothing here sends a command or is stored.
 
-use super::{Action, Proof, Step, begin, decide_in};
+use super::{Action, Proof, Step, begin_episode, decide_in};
 use crate::{Circumstances, Facts, Fence, Phase, Ready, Reason};
 
 /// What the caller does next about a node whose mark is delayed.
@@ -27,7 +27,7 @@ impl Preview {
         if stored.is_some_and(|fence| !fence.phase.has_ended()) {
             return None;
         }
-        match begin(stored, &as_if_marked(facts)) {
+        match begin_episode(stored, &as_if_marked(facts)) {
             Action::Save(fence) if fence.repair.is_none() => Some(Self(fence)),
             _ => None,
         }
@@ -49,13 +49,13 @@ impl Preview {
         let mut circumstances = circumstances.clone();
         // The stored record belongs to an earlier fence.
         circumstances.record.planned = circumstances.is_planned(None, &self.0);
-        let next = |fence: &Fence| decide_in(&circumstances, Some(fence), &facts);
-        let admitted = match next(&self.0) {
+        let next_action = |fence: &Fence| decide_in(&circumstances, Some(fence), &facts);
+        let admitted = match next_action(&self.0) {
             Action::ReadPower => return Early::ReadPower,
             Action::Save(fence) if fence.phase == Phase::Admitted => fence,
             _ => return Early::Wait,
         };
-        match next(&admitted) {
+        match next_action(&admitted) {
             Action::Save(Fence {
                 phase: Phase::Releasing,
                 method: Some(method),
@@ -83,6 +83,6 @@ pub fn awaits_mark(circumstances: &Circumstances, fence: &Fence, facts: &Facts) 
         circumstances,
     };
     fence.reason == Reason::AwaitingSilence
-        && step.permission().is_ok_and(|policy| policy.enforce)
+        && step.check_blockers().is_ok_and(|policy| policy.enforce)
         && matches!(step.proof(), Proof::Off(method) if method != crate::OPERATOR)
 }

@@ -1,9 +1,9 @@
-//! A repair: the fence of a node that matches an unhealthy condition although its host answers.
+//! Decides a repair: the fence of a node that matches an unhealthy condition although its host answers.
 //!
 //! These rules only decide when to cut the power. They never release anything: once the node is
 //! silent, its fence continues like any other.
 
-use super::{Action, Step, begin, is_silent};
+use super::{Action, Step, begin_episode, is_silent};
 use crate::{Facts, Fence, Host, Peer, Phase, Policy, Ready, Reason, Symptom, Verdict};
 
 /// How long after its repair, or its deletion, a node still blocks other repairs in its pool, in
@@ -11,7 +11,10 @@ use crate::{Facts, Fence, Host, Peer, Phase, Policy, Ready, Reason, Symptom, Ver
 pub const RECOVERY_S: i64 = 600;
 
 /// Returns the symptom for which a repair begins, if any.
-pub(super) fn cause<'a>(previous: Option<&Fence>, facts: &'a Facts) -> Option<&'a Symptom> {
+pub(super) fn symptom_to_repair<'a>(
+    previous: Option<&Fence>,
+    facts: &'a Facts,
+) -> Option<&'a Symptom> {
     let is_wanted = !is_exempt(facts) && !is_unfenced(previous, facts);
     facts.health.symptoms.first().filter(|_| is_wanted)
 }
@@ -19,7 +22,9 @@ pub(super) fn cause<'a>(previous: Option<&Fence>, facts: &'a Facts) -> Option<&'
 /// Returns whether an operator has ended the repair of a symptom that the node still has.
 pub(super) fn is_unfenced(previous: Option<&Fence>, facts: &Facts) -> bool {
     let unfenced = |symptom: &Symptom| {
-        previous.is_some_and(|it| it.reason == Reason::Unfenced && it.heartbeat == symptom.onset)
+        previous.is_some_and(|fence| {
+            fence.reason == Reason::Unfenced && fence.heartbeat == symptom.onset
+        })
     };
     facts.health.symptoms.iter().any(unfenced)
 }
@@ -43,10 +48,10 @@ pub(super) fn has_unhealthy_peer(facts: &Facts) -> bool {
     facts.health.peers.iter().any(is_unhealthy)
 }
 
-/// Returns whether the fault may be the pool's, such as a bad roll-out. A deleted node takes its
-/// fence along, so the deletion stands in for it.
+/// Returns whether the fault may be the pool's, such as a bad roll-out. A Node's fence is deleted
+/// with it, so a recent deletion counts like a recent repair.
 pub(crate) fn is_pool_unhealthy(facts: &Facts) -> bool {
-    let last_deletion = facts.deletion.last.map(|it| it.time);
+    let last_deletion = facts.deletion.last.map(|deletion| deletion.time);
     has_unhealthy_peer(facts)
         || facts.leader.map(|leader| leader.host) == Some(Host::SharedCause)
         || last_deletion.is_some_and(|time| facts.now - time < RECOVERY_S)
@@ -59,16 +64,17 @@ impl Step<'_> {
             return self.await_silence();
         }
         if is_silent(self.facts) && self.facts.policy.is_ok() {
-            return begin(Some(self.fence), self.facts);
+            return begin_episode(Some(self.fence), self.facts);
         }
-        if let Some(reason) = self.end_of_repair() {
+        if let Some(reason) = self.reason_to_abort() {
             return self.enter(Phase::Aborted, reason);
         }
-        let policy = self.check_symptoms().and_then(|()| self.permission());
+        let policy = self.check_symptoms().and_then(|()| self.check_blockers());
         let next = policy.and_then(|policy| self.admit(policy));
         next.unwrap_or_else(|reason| self.wait(reason))
     }
 
+    /// The phase `PoweringOff`: cuts the power, and waits for the node to become silent.
     fn await_silence(&self) -> Action {
         let facts = self.facts;
         if is_silent(facts) {
@@ -82,20 +88,21 @@ impl Step<'_> {
                 }
             });
         }
-        let end = self.end_of_repair();
-        let policy = end.map_or_else(|| self.permission(), Err);
-        let answers = facts.leader.map(|leader| leader.verdict) == Some(Verdict::Running);
+        let abort_reason = self.reason_to_abort();
+        let policy = abort_reason.map_or_else(|| self.check_blockers(), Err);
+        let is_running = facts.leader.map(|leader| leader.verdict) == Some(Verdict::Running);
         match policy.and_then(|policy| self.power_off(policy)) {
             Ok(action) => action,
-            // A node that runs on does not keep a place in the budget that a dead one may need.
-            Err(_) if (answers || end.is_some()) && !self.is_command_in_flight() => {
-                self.enter(Phase::Aborted, end.unwrap_or(Reason::NodeAlive))
+            // A node that keeps running does not keep a place in the budget that a dead one may need.
+            Err(_) if (is_running || abort_reason.is_some()) && !self.is_command_in_flight() => {
+                self.enter(Phase::Aborted, abort_reason.unwrap_or(Reason::NodeAlive))
             }
             Err(reason) => self.wait(reason),
         }
     }
 
-    fn end_of_repair(&self) -> Option<Reason> {
+    /// Returns why the node no longer needs this repair, if so.
+    fn reason_to_abort(&self) -> Option<Reason> {
         let facts = self.facts;
         if facts.health.symptoms.is_empty() || facts.node.boot_id != self.fence.boot_id {
             return Some(Reason::Recovered);
@@ -103,6 +110,7 @@ impl Step<'_> {
         is_exempt(facts).then_some(Reason::Exempt)
     }
 
+    /// Checks that the node is alone with its fault, and that a symptom has lasted for its duration.
     fn check_symptoms(&self) -> Result<(), Reason> {
         if is_pool_unhealthy(self.facts) {
             return Err(Reason::OthersUnhealthy);
@@ -112,19 +120,19 @@ impl Step<'_> {
     }
 
     /// Checks what each power-off command of a repair needs.
-    pub(super) fn may_cut_running_host(&self, policy: &Policy) -> Result<(), Reason> {
+    pub(super) fn check_repair_power_off(&self, policy: &Policy) -> Result<(), Reason> {
         let (facts, health) = (self.facts, &self.facts.health);
         self.check_symptoms()?;
         if health.runs_this_fencer {
             return Err(Reason::FencerHost);
         }
         // `Unknown` looks the same for a dead kubelet and for one without the API server, whoever
-        // wrote it. Only the leader can tell them apart.
-        let expected = match facts.node.ready {
+        // wrote it. Only the leader can distinguish them.
+        let expected_host = match facts.node.ready {
             Ready::True | Ready::False => Host::KubeletRuns,
             Ready::Marked | Ready::Unknown => Host::KubeletDown,
         };
-        if facts.leader.map(|leader| leader.host) != Some(expected) {
+        if facts.leader.map(|leader| leader.host) != Some(expected_host) {
             return Err(Reason::NotDiagnosed);
         }
         // The last node of a pool to recover gets the delay too.

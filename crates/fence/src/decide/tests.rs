@@ -1,4 +1,4 @@
-//! Cases that the simulation's honest devices and fixed policies do not reach.
+//! Tests the cases that the simulation, with its correct devices and fixed policies, does not reach.
 
 mod drain;
 mod early;
@@ -83,6 +83,7 @@ fn unplanned(fence: Option<&Fence>, facts: &Facts) -> Action {
     decide_in(&Circumstances::default(), fence, facts)
 }
 
+/// Returns the state that the next decision stores.
 fn saved(fence: &Fence, facts: &Facts) -> Fence {
     match unplanned(Some(fence), facts) {
         Action::Save(next) => next,
@@ -144,7 +145,7 @@ fn no_off_is_proof_while_another_device_sees_power() {
 }
 
 #[test]
-fn the_taint_goes_on_return_even_without_a_policy_or_a_leader() {
+fn the_taint_is_removed_on_return_even_without_a_policy_or_a_leader() {
     let mut facts = facts(&[]);
     (facts.policy, facts.leader) = (Err(Reason::NoPolicy), None);
     (facts.node.taint.ours, facts.node.ready) = (true, Ready::True);
@@ -161,7 +162,7 @@ fn the_taint_goes_on_return_even_without_a_policy_or_a_leader() {
 }
 
 #[test]
-fn methods_take_turns_after_their_timeouts() {
+fn the_next_method_is_tried_after_a_timeout() {
     let mut facts = facts(&[Power::On, Power::Unknown, Power::On]);
     let mut fence = fence(Phase::PoweringOff, Reason::PoweringOff);
     for method in ["m0", "m2", "m0"] {
@@ -176,7 +177,7 @@ fn methods_take_turns_after_their_timeouts() {
 }
 
 #[test]
-fn a_confirmation_needs_its_episode_its_time_and_no_contradiction() {
+fn a_confirmation_counts_only_if_recent_for_this_episode_and_no_device_reports_on() {
     let fence = fence(Phase::Releasing, Reason::ProvenOff);
     for (confirmed, power, taints) in [
         ((1, 700), Power::Unknown, true),
@@ -257,14 +258,14 @@ fn a_reboot_with_pods_is_not_stalled_by_what_only_a_power_cut_needs() {
         ..Circumstances::default()
     };
     let waiting = fence(Phase::Pending, Reason::PlannedPowerOffDelay);
-    let lacks: [fn(&mut Facts); 3] = [
-        |it| it.policy.as_mut().unwrap().max_fenced = 0,
-        |it| it.readings.as_mut().unwrap().devices[0].can_switch = false,
-        |it| (it.node.control_plane, it.node.quorum_without_it) = (true, false),
+    let obstacles: [fn(&mut Facts); 3] = [
+        |facts| facts.policy.as_mut().unwrap().max_fenced = 0,
+        |facts| facts.readings.as_mut().unwrap().devices[0].can_switch = false,
+        |facts| (facts.node.control_plane, facts.node.quorum_without_it) = (true, false),
     ];
-    for lack in lacks {
+    for obstacle in obstacles {
         let mut facts = facts(&[Power::On]);
-        lack(&mut facts);
+        obstacle(&mut facts);
         assert_eq!(
             decide_in(&circumstances, Some(&waiting), &facts),
             Action::Wait
@@ -311,7 +312,7 @@ fn a_cordon_or_a_removal_keeps_the_power_on_only_if_it_came_before_the_silence()
 }
 
 #[test]
-fn a_power_on_does_not_keep_the_reason_that_delayed_it() {
+fn a_power_on_first_clears_the_reason_that_delayed_it() {
     let mut facts = facts(&[Power::Off]);
     (facts.node.taint.ours, facts.node.has_pods) = (true, false);
     facts.policy.as_mut().unwrap().power_on = PowerOn::Always;
@@ -350,7 +351,7 @@ impl Reader {
         let readings = devices.zip(self.evidence.clone()).collect();
         let now = Duration::from_secs(second);
         let doubts = self.memory.assess(now, fence, readings);
-        let doubts = doubts.into_iter().map(|it| it.1).collect();
+        let doubts = doubts.into_iter().map(|(_, doubt)| doubt).collect();
         (self.recall(second), doubts)
     }
 }

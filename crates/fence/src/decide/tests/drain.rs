@@ -1,4 +1,4 @@
-//! The conditions of `kubectl drain` protect the machine, and do not keep its pods down.
+//! Tests that the conditions of `kubectl drain` protect the machine, and do not keep its pods down.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Proof that arrives during a node mark delay.
+//! Tests proof that arrives during a node mark delay.
 
 use super::*;
 use crate::{Early, Preview, awaits_mark};
@@ -30,19 +30,19 @@ fn readings(facts: &mut Facts) -> &mut Readings {
 #[test]
 fn only_a_fresh_off_ends_the_delay() {
     assert_eq!(early(|_, _| {}), Early::Report("m0".to_owned()));
-    assert_eq!(early(|f, _| f.readings = None), Early::ReadPower);
+    assert_eq!(early(|facts, _| facts.readings = None), Early::ReadPower);
     assert_eq!(
-        early(|f, _| readings(f).age = 2 * PROOF_MAX_AGE),
+        early(|facts, _| readings(facts).age = 2 * PROOF_MAX_AGE),
         Early::ReadPower
     );
     // The power-off delay has passed, so a stored fence would cut the power.
     assert_eq!(
-        early(|f, _| f.readings = facts(&[Power::Off, Power::On]).readings),
+        early(|facts, _| facts.readings = super::facts(&[Power::Off, Power::On]).readings),
         Early::Wait
     );
-    let confirmed: Change = |f, _| {
-        readings(f).devices[0].power = Power::Unknown;
-        f.confirmed_off = Some((1, f.now));
+    let confirmed: Change = |facts, _| {
+        readings(facts).devices[0].power = Power::Unknown;
+        facts.confirmed_off = Some((1, facts.now));
     };
     assert_eq!(early(confirmed), Early::Wait);
 }
@@ -50,28 +50,33 @@ fn only_a_fresh_off_ends_the_delay() {
 #[test]
 fn whatever_stops_a_release_keeps_the_delay() {
     let changes: [(&str, Change); 13] = [
-        ("observe", |f, _| policy(f).enforce = false),
-        ("no policy", |f, _| f.policy = Err(Reason::NoPolicy)),
-        ("hold", |f, _| f.node.held = true),
-        ("maintenance", |f, _| f.node.in_maintenance = true),
-        ("pause", |f, _| leader(f).paused = true),
-        ("breaker", |f, _| leader(f).circuit_breaker = true),
-        ("no leader", |f, _| f.leader = None),
-        ("running", |f, _| leader(f).verdict = Verdict::Running),
-        ("answer", |f, _| {
-            leader(f).last_answer = Some(Duration::ZERO)
+        ("observe", |facts, _| policy(facts).enforce = false),
+        ("no policy", |facts, _| facts.policy = Err(Reason::NoPolicy)),
+        ("hold", |facts, _| facts.node.held = true),
+        ("maintenance", |facts, _| facts.node.in_maintenance = true),
+        ("pause", |facts, _| leader(facts).paused = true),
+        ("breaker", |facts, _| leader(facts).circuit_breaker = true),
+        ("no leader", |facts, _| facts.leader = None),
+        ("running", |facts, _| {
+            leader(facts).verdict = Verdict::Running
         }),
-        ("heartbeat", |f, _| f.node.heartbeat = "new".to_owned()),
-        ("budget", |f, _| policy(f).max_fenced = 0),
-        ("repeat limit", |f, _| policy(f).repeat_limit = 0),
-        ("drained", |_, c| {
-            (c.cordoned, c.without_workload) = (true, true)
+        ("answer", |facts, _| {
+            leader(facts).last_answer = Some(Duration::ZERO)
+        }),
+        ("heartbeat", |facts, _| {
+            facts.node.heartbeat = "new".to_owned()
+        }),
+        ("budget", |facts, _| policy(facts).max_fenced = 0),
+        ("repeat limit", |facts, _| policy(facts).repeat_limit = 0),
+        ("drained", |_, circumstances| {
+            (circumstances.cordoned, circumstances.without_workload) = (true, true)
         }),
     ];
     for (name, change) in changes {
         assert_eq!(early(change), Early::Wait, "{name}");
     }
-    let unread_in_observe: Change = |f, _| (policy(f).enforce, f.readings) = (false, None);
+    let unread_in_observe: Change =
+        |facts, _| (policy(facts).enforce, facts.readings) = (false, None);
     assert_eq!(early(unread_in_observe), Early::Wait);
 }
 

@@ -1,4 +1,4 @@
-//! Repairs and deletions, with devices and nodes that the simulation does not have.
+//! Tests repairs and deletions, with devices and nodes that the simulation does not have.
 
 use super::*;
 use crate::{Peer, Symptom};
@@ -34,7 +34,7 @@ fn hung(power: Power) -> Facts {
 #[test]
 fn a_marked_nodes_symptom_is_timed_from_the_end_of_its_shared_cause() {
     for (host, overdue) in [(Host::KubeletDown, true), (Host::SharedCause, false)] {
-        let (mut timers, mut facts) = (crate::health::Timers::default(), hung(Power::On));
+        let (mut timers, mut facts) = (crate::health::SymptomTimers::default(), hung(Power::On));
         facts.node.ready = Ready::Unknown;
         for second in 0..=100 {
             facts.leader.as_mut().unwrap().host =
@@ -66,19 +66,37 @@ fn each_guard_alone_keeps_the_power_of_a_running_host_on() {
     let cut = Action::PowerOff("m0".to_owned());
     assert_eq!(unplanned(Some(&cutting), &facts), cut);
     let guards: [(Change, Reason); 13] = [
-        (|it| it.health.symptoms.clear(), Reason::Recovered),
-        (|it| it.node.boot_id.push('2'), Reason::Recovered),
-        (|it| it.health.joining_or_leaving = true, Reason::Exempt),
-        (|it| host(it, Host::Leaving), Reason::Exempt),
-        (|it| host(it, Host::CutOffFromApi), Reason::Exempt),
-        (|it| it.node.ready = Ready::Unknown, Reason::NotDiagnosed),
-        (|it| it.leader = None, Reason::NotDiagnosed),
-        (|it| host(it, Host::SharedCause), Reason::OthersUnhealthy),
-        (|it| it.health.runs_this_fencer = true, Reason::FencerHost),
-        (|it| it.health.overdue = None, Reason::Unhealthy),
-        (|it| it.health.alone_for /= 2, Reason::PowerOffDelay),
-        (|it| repaired_peer(it, 599, true), Reason::OthersUnhealthy),
-        (|it| repaired_peer(it, 900, false), Reason::OthersUnhealthy),
+        (|facts| facts.health.symptoms.clear(), Reason::Recovered),
+        (|facts| facts.node.boot_id.push('2'), Reason::Recovered),
+        (
+            |facts| facts.health.joining_or_leaving = true,
+            Reason::Exempt,
+        ),
+        (|facts| host(facts, Host::Leaving), Reason::Exempt),
+        (|facts| host(facts, Host::CutOffFromApi), Reason::Exempt),
+        (
+            |facts| facts.node.ready = Ready::Unknown,
+            Reason::NotDiagnosed,
+        ),
+        (|facts| facts.leader = None, Reason::NotDiagnosed),
+        (
+            |facts| host(facts, Host::SharedCause),
+            Reason::OthersUnhealthy,
+        ),
+        (
+            |facts| facts.health.runs_this_fencer = true,
+            Reason::FencerHost,
+        ),
+        (|facts| facts.health.overdue = None, Reason::Unhealthy),
+        (|facts| facts.health.alone_for /= 2, Reason::PowerOffDelay),
+        (
+            |facts| repaired_peer(facts, 599, true),
+            Reason::OthersUnhealthy,
+        ),
+        (
+            |facts| repaired_peer(facts, 900, false),
+            Reason::OthersUnhealthy,
+        ),
     ];
     for (change, reason) in guards {
         let mut facts = hung(Power::On);
@@ -100,7 +118,7 @@ fn a_deleted_node_blocks_repairs_like_a_repaired_one() {
 }
 
 #[test]
-fn a_node_that_answers_is_not_released_whatever_says_that_it_is_off() {
+fn a_node_that_answers_is_not_released_even_if_reported_off() {
     let mut facts = hung(Power::Off);
     for phase in [Phase::Pending, Phase::PoweringOff] {
         let next = saved(&repairing(phase), &facts);
@@ -122,15 +140,15 @@ fn a_node_that_answers_is_not_released_whatever_says_that_it_is_off() {
 }
 
 #[test]
-fn the_duration_starts_again_after_any_doubt() {
-    let overdue = |gap: u64, doubt: fn(&mut Facts)| {
+fn the_duration_starts_again_after_a_gap_a_new_onset_a_heartbeat_or_an_exemption() {
+    let overdue = |gap: u64, change: fn(&mut Facts)| {
         let (mut memory, fence) = (Memory::default(), repairing(Phase::Pending));
         let mut last = None;
-        for second in (0..=60).filter(|it| !(10..10 + gap).contains(it)) {
+        for second in (0..=60).filter(|second| !(10..10 + gap).contains(second)) {
             let mut facts = hung(Power::On);
             facts.node.ready = Ready::Unknown;
             if second == 5 {
-                doubt(&mut facts);
+                change(&mut facts);
             }
             memory.recall_repair(Duration::from_secs(second), Some(&fence), &mut facts);
             last = facts.health.overdue;
@@ -139,9 +157,11 @@ fn the_duration_starts_again_after_any_doubt() {
     };
     assert!(overdue(20, |_| ()));
     assert!(!overdue(31, |_| ()));
-    assert!(!overdue(0, |it| it.health.symptoms[0].onset.push('2')));
-    assert!(!overdue(0, |it| it.node.heartbeat.push('2')));
-    assert!(!overdue(0, |it| it.health.joining_or_leaving = true));
+    assert!(!overdue(0, |facts| facts.health.symptoms[0]
+        .onset
+        .push('2')));
+    assert!(!overdue(0, |facts| facts.node.heartbeat.push('2')));
+    assert!(!overdue(0, |facts| facts.health.joining_or_leaving = true));
 }
 
 #[test]
@@ -189,7 +209,7 @@ fn a_repair_whose_power_on_has_no_effect_stalls() {
 }
 
 #[test]
-fn the_cool_down_outlasts_a_deleted_node() {
+fn the_cool_down_still_applies_after_the_node_is_deleted() {
     let reason = |deleted_ago| {
         let mut facts = facts(&[Power::Off]);
         facts.policy.as_mut().unwrap().cooldown_s = 300;
@@ -207,7 +227,7 @@ fn the_cool_down_outlasts_a_deleted_node() {
 }
 
 #[test]
-fn an_unfenced_repair_outlasts_a_leader_that_does_not_answer() {
+fn an_unfenced_repair_stays_ended_while_the_leader_does_not_answer() {
     let mut ended = repairing(Phase::Aborted);
     ended.reason = Reason::Unfenced;
     let mut facts = hung(Power::On);
