@@ -1,4 +1,4 @@
-//! The Nodes in the fencer's cache.
+//! Reduces each watched Node to the fields that the fencer reads, to keep its cache small.
 
 use std::borrow::Cow;
 use std::ops::Deref;
@@ -19,14 +19,15 @@ pub(crate) struct CachedNode(Node);
 impl From<Node> for CachedNode {
     fn from(node: Node) -> Self {
         let status = node.status.unwrap_or_default();
-        let brief = |condition: NodeCondition| NodeCondition {
+        let trim_condition = |condition: NodeCondition| NodeCondition {
             reason: condition.reason.filter(|_| condition.type_ == "Ready"),
             message: condition.message.filter(|text| reports_shutdown(text)),
             type_: condition.type_,
             status: condition.status,
             ..NodeCondition::default()
         };
-        let hold = (node.metadata.annotations).and_then(|mut it| it.remove_entry(HOLD_ANNOTATION));
+        let hold = (node.metadata.annotations)
+            .and_then(|mut annotations| annotations.remove_entry(HOLD_ANNOTATION));
         Self(Node {
             metadata: ObjectMeta {
                 name: node.metadata.name,
@@ -42,7 +43,8 @@ impl From<Node> for CachedNode {
                 ..NodeSpec::default()
             }),
             status: Some(NodeStatus {
-                conditions: (status.conditions).map(|all| all.into_iter().map(brief).collect()),
+                conditions: (status.conditions)
+                    .map(|conditions| conditions.into_iter().map(trim_condition).collect()),
                 node_info: status.node_info.map(|info| NodeSystemInfo {
                     boot_id: info.boot_id,
                     system_uuid: info.system_uuid,

@@ -1,4 +1,4 @@
-//! A fencer's settings.
+//! Parses a fencer's settings.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! The loop for each node: read the facts, decide, act.
+//! Runs the loop for each node: read the facts, decide, act. Start at `Reconciler::advance`.
 
 mod early;
 
@@ -28,70 +28,83 @@ use crate::device::{State, method};
 use crate::observed::Observed;
 use crate::{Context, deletion, health, lock, node_status, observe, release, status};
 
-/// The nodes that are handled at once. A silent device blocks one of them for 10 s.
+/// How many nodes are reconciled at once. A device that does not answer blocks one of them for 10 s.
 const NODES_AT_ONCE: u16 = 16;
-/// The actions per turn. A whole release takes about ten.
+/// The most actions in one reconciliation. A whole release takes about ten.
 const STEPS_MAX: usize = 24;
 /// How long after the first read an action may start, and its API requests may run.
 const FACTS_MAX_AGE: Duration = Duration::from_secs(5);
 /// How long after its last absence the cloud's shutdown taint is proof.
 const SHUTDOWN_TAINT_MAX_AGE: Duration = Duration::from_secs(60);
-/// The polling interval while a workload waits, and otherwise.
-const SOON: Duration = Duration::from_secs(1);
-const LATER: Duration = Duration::from_secs(5);
+/// The polling interval while a workload waits.
+const POLL_URGENT: Duration = Duration::from_secs(1);
+/// The polling interval of any other open fence.
+const POLL_NORMAL: Duration = Duration::from_secs(5);
 /// The polling interval around the power cut of a host that was serving.
-const AT_ONCE: Duration = Duration::from_millis(500);
+const POLL_REPAIR: Duration = Duration::from_millis(500);
 /// The polling interval of an unready node that has no fence or nothing to release.
-const RARELY: Duration = Duration::from_secs(30);
+const POLL_RARE: Duration = Duration::from_secs(30);
 
+/// Advances the fence of each node.
 struct Reconciler {
     context: Arc<Context>,
+    /// The zero of the monotonic clock that [`Memory`] uses.
     origin: Instant,
     /// The nodes with an open fence; at most one entry per Node or `NodeFence`.
-    open: Arc<Mutex<HashMap<String, Progress>>>,
+    open_fences: Arc<Mutex<HashMap<String, TrackedFence>>>,
+    /// Proof for the leading aggregator, which may end a node mark delay.
     proofs: mpsc::Sender<early::Proof>,
 }
 
 /// What this process remembers about one fence.
 #[derive(Clone, Default)]
-struct Progress {
+struct TrackedFence {
     memory: Memory,
     /// The episode, and when the node last lacked the cloud's shutdown taint in it.
-    without_shutdown_taint: Option<(Episode, Instant)>,
-    /// Why the latest readings are no proof, and the error of the latest action.
+    last_without_shutdown_taint: Option<(EpisodeKey, Instant)>,
+    /// Why the latest readings are no proof.
     read_errors: Vec<String>,
+    /// The error of the latest action.
     action_error: Option<String>,
 }
 
 /// Identifies the `NodeFence` with the policy's version, and the episode. A changed policy may name
 /// other devices, so it voids the readings.
-type Episode = Option<(String, i64)>;
+type EpisodeKey = Option<(String, i64)>;
 
 /// Runs the controller. Followers run it too, to keep their cache of Nodes warm.
 pub(crate) async fn run(cache: Writer<CachedNode>, context: Arc<Context>) {
     let shared = context.clone();
     let nodes = watcher(Api::all(context.client.clone()), crate::watch_config())
         .reflect(cache)
-        .inspect_ok(move |event| lock(&shared.sightings).update(event, &shared.nodes))
+        .inspect_ok(move |event| lock(&shared.node_history).update(event, &shared.nodes))
         .applied_objects();
     let controller = Controller::for_stream(nodes, context.nodes.clone());
-    let open = Arc::<Mutex<HashMap<String, Progress>>>::default();
-    let noted = open.clone();
-    let node_of = move |object: NodeFence| {
-        lock(&noted).entry(object.name_any()).or_default();
-        Some(ObjectRef::new(&object.name_any()))
+    let open_fences = Arc::<Mutex<HashMap<String, TrackedFence>>>::default();
+    let watched_fences = open_fences.clone();
+    let node_of = move |node_fence: NodeFence| {
+        lock(&watched_fences)
+            .entry(node_fence.name_any())
+            .or_default();
+        Some(ObjectRef::new(&node_fence.name_any()))
     };
     let fences = Api::<NodeFence>::all(context.client.clone());
     // A node may have matched a condition since before a policy listed it.
-    let new_conditions =
-        futures::stream::unfold(context.watched.subscribe(), |mut watched| async {
-            watched.changed().await.ok().map(|()| ((), watched))
-        });
+    let new_conditions = futures::stream::unfold(
+        context.unhealthy_conditions.subscribe(),
+        |mut unhealthy_conditions| async {
+            unhealthy_conditions
+                .changed()
+                .await
+                .ok()
+                .map(|()| ((), unhealthy_conditions))
+        },
+    );
     let (proofs, shared_proofs) = mpsc::channel(NODES_AT_ONCE.into());
     let reconciler = Arc::new(Reconciler {
         context,
         origin: Instant::now(),
-        open: open.clone(),
+        open_fences: open_fences.clone(),
         proofs,
     });
     let retry = |node: Arc<CachedNode>, fault: &Fault, _| {
@@ -99,7 +112,7 @@ pub(crate) async fn run(cache: Writer<CachedNode>, context: Arc<Context>) {
             node = node.name_any(),
             "cannot read the state of the fence: {fault}"
         );
-        Next::requeue(SOON)
+        Next::requeue(POLL_URGENT)
     };
     let reconcile =
         |node: Arc<CachedNode>, this: Arc<Reconciler>| async move { this.reconcile(&node).await };
@@ -110,7 +123,9 @@ pub(crate) async fn run(cache: Writer<CachedNode>, context: Arc<Context>) {
         .run(reconcile, retry, reconciler.clone());
     let fences = results.for_each(|result| {
         match result {
-            Err(controller::Error::ObjectNotFound(node)) => drop(lock(&open).remove(&node.name)),
+            Err(controller::Error::ObjectNotFound(node)) => {
+                drop(lock(&open_fences).remove(&node.name))
+            }
             Err(controller::Error::QueueError(error)) => {
                 tracing::warn!("a watch failed: {error}")
             }
@@ -125,28 +140,29 @@ pub(crate) async fn run(cache: Writer<CachedNode>, context: Arc<Context>) {
 }
 
 impl Reconciler {
+    /// Advances the node's fence, unless the node is healthy or this fencer is a follower.
     async fn reconcile(&self, node: &Node) -> Result<Next, Fault> {
         let name = node.name_any();
-        let known = lock(&self.open).remove(&name);
-        let is_up = matches!(node_status::ready(node), Ready::True | Ready::False)
-            && !self.context.watched.borrow().matches(node);
-        if is_up && known.is_none() && !release::taint(node).ours {
+        let previous = lock(&self.open_fences).remove(&name);
+        let seems_healthy = matches!(node_status::ready(node), Ready::True | Ready::False)
+            && !self.context.unhealthy_conditions.borrow().matches(node);
+        if seems_healthy && previous.is_none() && !release::taint(node).ours {
             return Ok(Next::await_change());
         }
         if !self.context.leads() {
             // Only the entry is kept: what this process knew is stale by the time it leads.
-            lock(&self.open).insert(name, Progress::default());
-            return Ok(Next::requeue(SOON));
+            lock(&self.open_fences).insert(name, TrackedFence::default());
+            return Ok(Next::requeue(POLL_URGENT));
         }
-        let mut progress = known.unwrap_or_default();
-        let delay = self.advance(node, &mut progress).await;
+        let mut tracked = previous.unwrap_or_default();
+        let delay = self.advance(node, &mut tracked).await;
         if !matches!(delay, Ok(None)) {
-            lock(&self.open).insert(name, progress);
+            lock(&self.open_fences).insert(name, tracked);
         }
-        Ok(Next::requeue(delay?.unwrap_or(if is_up {
-            SOON
+        Ok(Next::requeue(delay?.unwrap_or(if seems_healthy {
+            POLL_URGENT
         } else {
-            RARELY
+            POLL_RARE
         })))
     }
 
@@ -154,65 +170,71 @@ impl Reconciler {
     async fn advance(
         &self,
         node: &Node,
-        progress: &mut Progress,
+        tracked: &mut TrackedFence,
     ) -> Result<Option<Duration>, Fault> {
         for _ in 0..STEPS_MAX {
             let deadline = Instant::now() + FACTS_MAX_AGE;
-            let Some(mut seen) = observe::observe(&self.context, node).await? else {
+            let Some(mut observed) = observe::observe(&self.context, node).await? else {
                 return Ok(None);
             };
-            if let Some(object) = &seen.object
-                && Some(&object.spec.node_uid) != seen.node.metadata.uid.as_ref()
+            // The `NodeFence` belongs to an earlier Node of the same name.
+            if let Some(node_fence) = &observed.node_fence
+                && Some(&node_fence.spec.node_uid) != observed.node.metadata.uid.as_ref()
             {
-                status::delete(&self.context, object).await?;
+                status::delete(&self.context, node_fence).await?;
                 continue;
             }
-            progress.recall(self.origin.elapsed(), &mut seen);
-            let action = decide_in(&seen.circumstances, seen.fence.as_ref(), &seen.facts);
+            tracked.recall(self.origin.elapsed(), &mut observed);
+            let action = decide_in(
+                &observed.circumstances,
+                observed.fence.as_ref(),
+                &observed.facts,
+            );
             if Instant::now() >= deadline {
                 return Err(Fault::Timeout(FACTS_MAX_AGE));
             }
             if !self.context.leads() {
                 break;
             }
-            let is_stuck = |fence| awaits_mark(&seen.circumstances, fence, &seen.facts);
-            if action == Action::Taint || seen.fence.as_ref().is_some_and(is_stuck) {
-                early::share_proof(&self.proofs, &seen);
+            let needs_mark = |fence| awaits_mark(&observed.circumstances, fence, &observed.facts);
+            if action == Action::Taint || observed.fence.as_ref().is_some_and(needs_mark) {
+                early::share_proof(&self.proofs, &observed);
             }
-            progress.memory.attempted(self.origin.elapsed(), &action);
+            tracked.memory.attempted(self.origin.elapsed(), &action);
             match action {
                 Action::Idle => return Ok(None),
-                Action::Wait => return self.wait(&seen, progress).await.map(Some),
-                Action::ReadPower => self.read_power(&seen, progress).await,
-                Action::Save(fence) => match self.save(&seen, &fence, progress).await {
+                Action::Wait => return self.wait(&observed, tracked).await.map(Some),
+                Action::ReadPower => self.read_power(&observed, tracked).await,
+                Action::Save(fence) => match self.save(&observed, &fence, tracked).await {
                     Err(Fault::Conflict | Fault::AlreadyExists) => {}
                     result => result?,
                 },
                 action => {
-                    if !self.perform(&seen, &action, deadline, progress).await {
-                        return self.wait(&seen, progress).await.map(Some);
+                    if !self.perform(&observed, &action, deadline, tracked).await {
+                        return self.wait(&observed, tracked).await.map(Some);
                     }
                 }
             }
         }
-        Ok(Some(SOON))
+        Ok(Some(POLL_URGENT))
     }
 
     /// Keeps the status message current, and returns how long to wait.
-    async fn wait(&self, seen: &Observed, progress: &Progress) -> Result<Duration, Fault> {
-        let Some(fence) = seen.fence.as_ref().filter(|fence| !fence.phase.has_ended()) else {
-            return Ok(if seen.facts.node.taint.ours {
-                SOON
+    async fn wait(&self, observed: &Observed, tracked: &TrackedFence) -> Result<Duration, Fault> {
+        let is_open = |fence: &&Fence| !fence.phase.has_ended();
+        let Some(fence) = observed.fence.as_ref().filter(is_open) else {
+            return Ok(if observed.facts.node.taint.ours {
+                POLL_URGENT
             } else {
-                LATER
+                POLL_NORMAL
             });
         };
-        let message = progress.message(seen, fence);
-        let is_outdated = |object: &NodeFence| status::is_outdated(object, &message);
-        if seen.object.as_ref().is_some_and(is_outdated) {
-            self.save(seen, fence, progress).await?;
+        let message = tracked.message(observed, fence);
+        let is_outdated = |node_fence: &NodeFence| status::is_outdated(node_fence, &message);
+        if observed.node_fence.as_ref().is_some_and(is_outdated) {
+            self.save(observed, fence, tracked).await?;
         }
-        let urgent = fence.phase == Phase::Releasing
+        let is_urgent = fence.phase == Phase::Releasing
             || matches!(
                 fence.reason,
                 Reason::NotConfirmed
@@ -221,43 +243,55 @@ impl Reconciler {
                     | Reason::PoweringOff
                     | Reason::PowerOffDelay
             );
-        let has_given_up =
-            fence.phase == Phase::Pending && seen.object.as_ref().is_some_and(status::is_stalled);
+        let is_stalled_before_acting = fence.phase == Phase::Pending
+            && observed.node_fence.as_ref().is_some_and(status::is_stalled);
         Ok(match fence.reason {
-            Reason::PoweringOff | Reason::PowerOffDelay if fence.repair.is_some() => AT_ONCE,
-            Reason::NothingToRelease => RARELY,
-            _ if urgent && !has_given_up => SOON,
-            _ => LATER,
+            Reason::PoweringOff | Reason::PowerOffDelay if fence.repair.is_some() => POLL_REPAIR,
+            Reason::NothingToRelease => POLL_RARE,
+            _ if is_urgent && !is_stalled_before_acting => POLL_URGENT,
+            _ => POLL_NORMAL,
         })
     }
 
-    async fn save(&self, seen: &Observed, fence: &Fence, progress: &Progress) -> Result<(), Fault> {
-        status::save(&self.context, seen, fence, &progress.message(seen, fence)).await
+    async fn save(
+        &self,
+        observed: &Observed,
+        fence: &Fence,
+        tracked: &TrackedFence,
+    ) -> Result<(), Fault> {
+        let message = tracked.message(observed, fence);
+        status::save(&self.context, observed, fence, &message).await
     }
 
-    async fn read_power(&self, seen: &Observed, progress: &mut Progress) {
-        let Some(fence) = &seen.fence else { return };
-        let (began, name) = (self.origin.elapsed(), seen.node.name_any());
-        let new_taint = progress.has_new_shutdown_taint(seen);
+    /// Reads every method that covers the node, and records the results. A method that is known to
+    /// control the wrong machine is not read.
+    async fn read_power(&self, observed: &Observed, tracked: &mut TrackedFence) {
+        let Some(fence) = &observed.fence else { return };
+        let (began, name) = (self.origin.elapsed(), observed.node.name_any());
+        let has_new_taint = tracked.has_new_shutdown_taint(observed);
         let read = async |method: &Method| {
-            let policy = seen.policy.as_ref();
-            match policy.and_then(|policy| health::wrong_machine(policy, &seen.node, method)) {
+            let policy = observed.policy.as_ref();
+            match policy.and_then(|policy| health::wrong_machine(policy, &observed.node, method)) {
                 Some(problem) => Err(problem),
-                None => method::read(&self.context, method, &seen.node, new_taint).await,
+                None => method::read(&self.context, method, &observed.node, has_new_taint).await,
             }
         };
-        let mut methods = Vec::from_iter(methods(seen));
+        let mut methods = Vec::from_iter(methods(observed));
         methods.retain(|method| method::applies(method, &name));
         let reads: Vec<_> = methods.iter().map(|method| read(method)).collect();
         let results = join_all(reads).await;
-        let uptime = results.iter().flatten().filter_map(|it| it.uptime).min();
+        let uptime = results
+            .iter()
+            .flatten()
+            .filter_map(|reading| reading.uptime)
+            .min();
         let (mut readings, mut errors) = (Vec::new(), Vec::new());
         for (method, result) in methods.into_iter().zip(results) {
             let evidence = match &result {
                 Err(problem) if problem.power_remains() => Evidence::PowerRemains,
                 _ => method::evidence(method),
             };
-            let power = match result.map(|it| it.state) {
+            let power = match result.map(|reading| reading.state) {
                 Ok(State::Off) => Power::Off,
                 Ok(State::On) => Power::On,
                 Err(problem) => {
@@ -273,57 +307,59 @@ impl Reconciler {
             };
             readings.push((device, evidence));
         }
-        for (method, doubt) in progress.memory.assess(began, fence, readings) {
+        for (method, doubt) in tracked.memory.assess(began, fence, readings) {
             errors.push(format!("{method}: {}", doubt.message()));
         }
         if let Some(uptime) = uptime {
-            (progress.memory).started(self.origin.elapsed().saturating_sub(uptime));
+            (tracked.memory).started(self.origin.elapsed().saturating_sub(uptime));
         }
-        progress.read_errors = errors;
+        tracked.read_errors = errors;
     }
 
     /// Changes the machine, the Node or its pods, and returns whether that succeeded.
     async fn perform(
         &self,
-        seen: &Observed,
+        observed: &Observed,
         action: &Action,
         deadline: Instant,
-        progress: &mut Progress,
+        tracked: &mut TrackedFence,
     ) -> bool {
-        let (context, node) = (&*self.context, &seen.node);
+        let (context, node) = (&*self.context, &observed.node);
         let (name, result) = match action {
-            Action::PowerOff(method) => ("power_off", self.switch(seen, method, State::Off).await),
-            Action::PowerOn(method) => ("power_on", self.switch(seen, method, State::On).await),
+            Action::PowerOff(method) => {
+                ("power_off", self.switch(observed, method, State::Off).await)
+            }
+            Action::PowerOn(method) => ("power_on", self.switch(observed, method, State::On).await),
             Action::Taint => (
                 "taint",
-                until(deadline, release::set_taint(context, node, true)).await,
+                write_before(deadline, release::set_taint(context, node, true)).await,
             ),
             Action::Untaint => (
                 "untaint",
-                until(deadline, release::set_taint(context, node, false)).await,
+                write_before(deadline, release::set_taint(context, node, false)).await,
             ),
             Action::ReleasePods => (
                 "release_pods",
-                until(deadline, release::release(context, &seen.pods)).await,
+                write_before(deadline, release::release(context, &observed.pods)).await,
             ),
             Action::ReserveDeletion => (
                 "reserve_deletion",
-                until(
+                write_before(
                     deadline,
-                    deletion::reserve(context, &seen.node, seen.policy.as_ref()),
+                    deletion::reserve(context, &observed.node, observed.policy.as_ref()),
                 )
                 .await,
             ),
             Action::DeleteNode => (
                 "delete_node",
-                until(deadline, deletion::delete(context, node)).await,
+                write_before(deadline, deletion::delete(context, node)).await,
             ),
             Action::Idle | Action::Wait | Action::Save(_) | Action::ReadPower => return true,
         };
         // A command can take many seconds, and the pause before the next counts from its end.
-        progress.memory.attempted(self.origin.elapsed(), action);
+        tracked.memory.attempted(self.origin.elapsed(), action);
         if let (Action::PowerOff(method), Ok(_)) = (action, &result) {
-            progress.memory.cut(method);
+            tracked.memory.cut(method);
         }
         let outcome = match &result {
             Ok(true) => "done",
@@ -338,16 +374,17 @@ impl Reconciler {
             "fence action"
         );
         metrics::counter!(ACTIONS, "action" => name, "outcome" => outcome).increment(1);
-        progress.action_error = result.err().map(|error| format!("{name} failed: {error}"));
-        progress.action_error.is_none()
+        tracked.action_error = result.err().map(|error| format!("{name} failed: {error}"));
+        tracked.action_error.is_none()
     }
 
-    async fn switch(&self, seen: &Observed, name: &str, to: State) -> Result<bool, String> {
-        let method = methods(seen)
+    /// Sends a power command through the method with this name, unless that method is read-only.
+    async fn switch(&self, observed: &Observed, name: &str, to: State) -> Result<bool, String> {
+        let method = methods(observed)
             .iter()
-            .find(|it| it.name == name && method::can_switch(it));
+            .find(|method| method.name == name && method::can_switch(method));
         let method = method.ok_or("the method cannot switch the power")?;
-        let result = method::switch(&self.context, method, &seen.node, to).await;
+        let result = method::switch(&self.context, method, &observed.node, to).await;
         result
             .map(|()| true)
             .map_err(|problem| format!("{name}: {problem}"))
@@ -355,7 +392,7 @@ impl Reconciler {
 }
 
 /// Runs writes until their facts are too old. Returns false for a conflict, which is no failure.
-async fn until(
+async fn write_before(
     deadline: Instant,
     writes: impl Future<Output = Result<(), Fault>>,
 ) -> Result<bool, String> {
@@ -367,45 +404,54 @@ async fn until(
     }
 }
 
-fn methods(seen: &Observed) -> &[Method] {
-    let fencing = seen
+/// Returns the methods of the node's policy.
+fn methods(observed: &Observed) -> &[Method] {
+    let fencing = observed
         .policy
         .as_ref()
         .and_then(|policy| policy.spec.fencing.as_ref());
     fencing.map_or(&[], |fencing| &fencing.methods)
 }
 
-fn episode(seen: &Observed) -> Episode {
-    let policy = seen
+fn episode_key(observed: &Observed) -> EpisodeKey {
+    let policy = observed
         .policy
         .as_ref()
         .map(|policy| (&policy.metadata.uid, policy.metadata.generation));
-    let key = format!("{}/{policy:?}", seen.object.as_ref()?.uid()?);
-    Some((key, seen.fence.as_ref()?.episode))
+    let key = format!("{}/{policy:?}", observed.node_fence.as_ref()?.uid()?);
+    Some((key, observed.fence.as_ref()?.episode))
 }
 
-impl Progress {
-    fn recall(&mut self, now: Duration, seen: &mut Observed) {
-        seen.circumstances.drop_repaired_symptoms(&mut seen.facts);
-        self.memory.recall(now, episode(seen), &mut seen.facts);
-        (self.memory).recall_repair(now, seen.fence.as_ref(), &mut seen.facts);
-        if !release::has_shutdown_taint(&seen.node) {
-            self.without_shutdown_taint = Some((episode(seen), Instant::now()));
+impl TrackedFence {
+    /// Adds the remembered timers and readings to the facts.
+    fn recall(&mut self, now: Duration, observed: &mut Observed) {
+        observed
+            .circumstances
+            .drop_repaired_symptoms(&mut observed.facts);
+        self.memory
+            .recall(now, episode_key(observed), &mut observed.facts);
+        (self.memory).recall_repair(now, observed.fence.as_ref(), &mut observed.facts);
+        if !release::has_shutdown_taint(&observed.node) {
+            self.last_without_shutdown_taint = Some((episode_key(observed), Instant::now()));
         }
     }
 
-    fn has_new_shutdown_taint(&self, seen: &Observed) -> bool {
-        let recent = |(then, at): &(Episode, Instant)| {
-            *then == episode(seen) && at.elapsed() <= SHUTDOWN_TAINT_MAX_AGE
+    /// Returns whether this process saw the cloud's shutdown taint appear, recently and in this episode.
+    fn has_new_shutdown_taint(&self, observed: &Observed) -> bool {
+        let is_recent = |(key, at): &(EpisodeKey, Instant)| {
+            *key == episode_key(observed) && at.elapsed() <= SHUTDOWN_TAINT_MAX_AGE
         };
-        release::has_shutdown_taint(&seen.node)
-            && self.without_shutdown_taint.as_ref().is_some_and(recent)
+        release::has_shutdown_taint(&observed.node)
+            && self
+                .last_without_shutdown_taint
+                .as_ref()
+                .is_some_and(is_recent)
     }
 
     /// Returns the reason in words, with the errors that led to it.
-    fn message(&self, seen: &Observed, fence: &Fence) -> String {
+    fn message(&self, observed: &Observed, fence: &Fence) -> String {
         let errors: Vec<_> = match fence.reason {
-            Reason::NotConfirmed | Reason::NotDiagnosed => seen.leader_error.iter().collect(),
+            Reason::NotConfirmed | Reason::NotDiagnosed => observed.leader_error.iter().collect(),
             Reason::NoProof | Reason::StillOn | Reason::CannotPowerOn => {
                 self.read_errors.iter().collect()
             }
@@ -419,12 +465,12 @@ impl Progress {
             | Reason::NotDeleted => self.action_error.iter().collect(),
             _ => Vec::new(),
         };
-        let remaining = release::describe_remaining(seen.remaining_pods(fence));
-        let cause = (fence.repair.as_ref()).map(|it| format!("repair of {}", it.condition));
-        let planned = seen.record_for(fence).planned;
+        let remaining = release::describe_remaining(observed.remaining_pods(fence));
+        let cause = (fence.repair.as_ref()).map(|repair| format!("repair of {}", repair.condition));
+        let planned = observed.record_for(fence).planned;
         let cause = cause.or_else(|| planned.then(|| "the node left on purpose".to_owned()));
-        let errors = cause.iter().chain(errors).chain(&remaining);
-        let errors = errors.map(|error| format!(" ({error})"));
-        fence.reason.message().to_owned() + &errors.collect::<String>()
+        let notes = cause.iter().chain(errors).chain(&remaining);
+        let notes = notes.map(|note| format!(" ({note})"));
+        fence.reason.message().to_owned() + &notes.collect::<String>()
     }
 }

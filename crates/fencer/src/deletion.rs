@@ -1,4 +1,4 @@
-//! The facts and the writes of a Node's deletion.
+//! Reads the facts that a Node's deletion depends on, reserves the deletion, and deletes the Node.
 
 use jiff::Timestamp;
 use k8s_openapi::api::authorization::v1::{
@@ -16,27 +16,30 @@ use swimlet_policy::{NodeFence, NodeLivenessPolicy, Phase};
 
 use crate::{CALL_TIMEOUT, Context};
 
+/// Returns the policy's deletion settings, and how far the deletion of this Node has got.
 pub(crate) fn facts(
     node: &Node,
-    object: Option<&NodeFence>,
+    node_fence: Option<&NodeFence>,
     policy: Option<&NodeLivenessPolicy>,
     permitted: bool,
 ) -> Deletion {
-    let fencing = policy.and_then(|it| it.spec.fencing.as_ref());
-    let status = object.and_then(|it| it.status.as_ref());
-    let released = status.filter(|it| it.phase == Phase::Released);
-    let released = released.and_then(|it| it.phase_time.as_ref());
-    let pool = policy.and_then(|it| it.status.as_ref()?.fencing.as_ref());
-    let last = pool.and_then(|it| it.last_node_deletion.as_ref());
+    let fencing = policy.and_then(|policy| policy.spec.fencing.as_ref());
+    let status = node_fence.and_then(|node_fence| node_fence.status.as_ref());
+    let released = status.filter(|status| status.phase == Phase::Released);
+    let released_at = released.and_then(|status| status.phase_time.as_ref());
+    let fencing_status = policy.and_then(|policy| policy.status.as_ref()?.fencing.as_ref());
+    let last = fencing_status.and_then(|fencing| fencing.last_node_deletion.as_ref());
     Deletion {
-        after_s: fencing.and_then(|it| it.delete_node_after_seconds.map(i64::from)),
-        interval_s: fencing.map_or(0, |it| it.delete_node_interval_seconds.into()),
-        released_for_s: released.map_or(0, |it| Timestamp::now().duration_since(it.0).as_secs()),
+        after_s: fencing.and_then(|fencing| fencing.delete_node_after_seconds.map(i64::from)),
+        interval_s: fencing.map_or(0, |fencing| fencing.delete_node_interval_seconds.into()),
+        released_for_s: released_at.map_or(0, |since| {
+            Timestamp::now().duration_since(since.0).as_secs()
+        }),
         permitted,
         has_begun: node.metadata.deletion_timestamp.is_some(),
-        last: last.map(|it| Reservation {
-            time: it.time.0.as_second(),
-            of_this_node: Some(&it.node_uid) == node.metadata.uid.as_ref(),
+        last: last.map(|deletion| Reservation {
+            time: deletion.time.0.as_second(),
+            of_this_node: Some(&deletion.node_uid) == node.metadata.uid.as_ref(),
         }),
     }
 }
@@ -44,8 +47,10 @@ pub(crate) fn facts(
 /// Returns whether a policy deletes Nodes, and the API server says that the fencer may not. If it
 /// does not answer, the deletion itself reports the error.
 pub(crate) async fn is_forbidden(context: &Context, policies: &[NodeLivenessPolicy]) -> bool {
-    let mut settings = policies.iter().filter_map(|it| it.spec.fencing.as_ref());
-    if settings.all(|it| it.delete_node_after_seconds.is_none()) {
+    let mut settings = policies
+        .iter()
+        .filter_map(|policy| policy.spec.fencing.as_ref());
+    if settings.all(|fencing| fencing.delete_node_after_seconds.is_none()) {
         return false;
     }
     let review = SelfSubjectAccessReview {
@@ -60,8 +65,8 @@ pub(crate) async fn is_forbidden(context: &Context, policies: &[NodeLivenessPoli
         ..SelfSubjectAccessReview::default()
     };
     let (api, params) = (Api::all(context.client.clone()), PostParams::default());
-    let answer = timed(CALL_TIMEOUT, api.create(&params, &review)).await;
-    answer.is_ok_and(|it| it.status.is_some_and(|status| !status.allowed))
+    let response = timed(CALL_TIMEOUT, api.create(&params, &review)).await;
+    response.is_ok_and(|review| review.status.is_some_and(|status| !status.allowed))
 }
 
 /// Records the deletion in the policy. Fails with a conflict if the policy has changed.
@@ -83,7 +88,7 @@ pub(crate) async fn reserve(
     patched.await.map(drop)
 }
 
-/// Deletes this very Node object. Fails with a conflict if it has changed.
+/// Deletes the Node by UID. Fails with a conflict if it has changed.
 pub(crate) async fn delete(context: &Context, node: &Node) -> Result<(), Fault> {
     let params = DeleteParams::default().preconditions(Preconditions {
         uid: node.uid(),

@@ -1,4 +1,8 @@
-//! Fence devices: whatever can tell or change the power state of one machine.
+//! Defines fence devices: anything that can read or change the power state of one machine.
+//!
+//! `method` turns a policy's method into devices, and combines their results. `redfish`, `proxmox`,
+//! `http` and `agent` each implement [`Device`], and `cloud` reads the cloud's shutdown taint.
+//! `endpoint`, `tls`, `uuid` and `logins` are shared by several of them.
 
 mod agent;
 mod cloud;
@@ -25,7 +29,7 @@ pub use self::redfish::{Identity, Redfish};
 
 /// The reason of a [`Problem`] if the device rejected the account.
 const UNAUTHORIZED: &str = "Unauthorized";
-/// The reason of a [`Problem`] if an agent does not tell a rejected account from other failures.
+/// The reason of a [`Problem`] if an agent does not distinguish a rejected account from other failures.
 const LOGIN_FAILED: &str = "LoginFailed";
 /// The reason of a [`Problem`] if a system reports `Off` while its chassis has power.
 const CHASSIS_ON: &str = "ChassisOn";
@@ -102,10 +106,10 @@ pub trait Device: Send + Sync {
 
     /// Reads the power state of a machine that is known to run, to find a fault before a fence does.
     /// Any outlet that is off makes it `Off`. If `switches`, the device must allow commands too, as
-    /// far as it tells. It fails if a reading would take too long for a fence.
+    /// far as it reports that. It fails if a reading would take too long for a fence.
     fn check(&self, switches: bool) -> BoxFuture<'_, Result<State, Problem>> {
         let _ = switches;
-        Box::pin(within(READ_TIMEOUT, self.read()))
+        Box::pin(with_timeout(READ_TIMEOUT, self.read()))
     }
 
     /// Requests a power state. Success is no proof; only a later [`read`](Self::read) is.
@@ -132,10 +136,12 @@ impl Credentials {
 }
 
 /// Runs a device's request with a timeout.
-async fn within<T>(
+async fn with_timeout<T>(
     limit: Duration,
     request: impl Future<Output = Result<T, Problem>>,
 ) -> Result<T, Problem> {
-    let silent = |_| Problem::new("NoAnswer", format!("no answer in {} s", limit.as_secs()));
-    tokio::time::timeout(limit, request).await.map_err(silent)?
+    let no_answer = |_| Problem::new("NoAnswer", format!("no answer in {} s", limit.as_secs()));
+    tokio::time::timeout(limit, request)
+        .await
+        .map_err(no_answer)?
 }

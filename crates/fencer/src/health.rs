@@ -1,5 +1,5 @@
 //! Checks the fence devices while their nodes are Ready, so that a broken one is found before it is
-//! needed. The results go into each policy's status.
+//! needed. The results go into each policy's status. This module also sets the fencer's gauges.
 
 use std::collections::{HashMap, HashSet};
 use std::slice::from_ref;
@@ -30,37 +30,38 @@ use crate::{CALL_TIMEOUT, Context, deletion, leader, lock, node_status, repair, 
 
 /// The readiness condition: the fencer can read both of its resources.
 pub(crate) const READY: &str = "api";
-const TICK: Duration = Duration::from_secs(10);
-const CHECK_EVERY_S: i64 = 300;
-/// How long after a power cut the leader may still take a node to be running, in seconds.
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL_S: i64 = 300;
+/// How long after a power cut the leader may still consider a node running, in seconds.
 const SILENT_WITHIN_S: i64 = 30;
 const CHECKS_AT_ONCE: usize = 4;
 /// How long a node must outlive a reading of `Off` before the device is blamed. A node that has
 /// just crashed is Ready for some seconds.
-const OUTLIVE: Duration = Duration::from_secs(30);
+const MUST_OUTLIVE_OFF: Duration = Duration::from_secs(30);
 /// The problems that a status lists, apart from wrong machines. An object may have 1.5 MB.
 const PROBLEMS_MAX: usize = 500;
 const WRONG_MACHINE: &str = "WrongMachine";
 
+/// Refreshes the gauges, and runs the device checks that are due.
 pub(crate) async fn run(context: Arc<Context>, readiness: Readiness) {
     let gauges = async {
         loop {
-            let result = count(&context).await;
+            let result = refresh_gauges(&context).await;
             readiness.set(READY, result.is_ok());
             if let Err(fault) = result {
                 tracing::warn!(
                     "cannot list fences and policies; check that the CRDs are installed: {fault}"
                 );
             }
-            tokio::time::sleep(TICK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     let checks = async {
         while context.nodes.wait_until_ready().await.is_ok() {
-            if let Err(fault) = check_due(&context).await {
+            if let Err(fault) = run_due_checks(&context).await {
                 tracing::warn!(error = %fault, "cannot run the periodic check of the fence devices (BMCs)");
             }
-            tokio::time::sleep(TICK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     tokio::select! {
@@ -81,43 +82,49 @@ pub(crate) fn wrong_machine(
 ) -> Option<Problem> {
     let name = node.name_any();
     let mut problems = last_check(policy)?.problems.iter();
-    let found = problems
-        .find(|it| it.reason == WRONG_MACHINE && it.node == name && it.method == method.name)?;
-    Some(Problem::new(WRONG_MACHINE, found.message.clone()))
+    let problem = problems.find(|problem| {
+        problem.reason == WRONG_MACHINE && problem.node == name && problem.method == method.name
+    })?;
+    Some(Problem::new(WRONG_MACHINE, problem.message.clone()))
 }
 
 /// Returns whether the fence has acted, or a policy would let it. Only such a fence may page.
-fn is_enforced(context: &Context, object: &NodeFence, policies: &[NodeLivenessPolicy]) -> bool {
-    let Some(fence) = status::fence(object) else {
+fn is_enforced(context: &Context, node_fence: &NodeFence, policies: &[NodeLivenessPolicy]) -> bool {
+    let Some(fence) = status::fence(node_fence) else {
         return false;
     };
-    let node = context.nodes.get(&ObjectRef::new(&object.name_any()));
+    let node = context.nodes.get(&ObjectRef::new(&node_fence.name_any()));
     let applies = |policy: &&NodeLivenessPolicy| {
         fence.policy == policy.metadata.name
-            || (node.as_ref()).is_some_and(|it| policy.spec.node_selector.matches(it.labels()))
+            || (node.as_ref()).is_some_and(|node| policy.spec.node_selector.matches(node.labels()))
     };
     fence.phase.is_acting() || policies.iter().filter(applies).any(enforces_fencing)
 }
 
-async fn count(context: &Context) -> Result<(), Fault> {
+/// Sets the gauges from all fences and policies, and refreshes what [`Context`] keeps about them.
+async fn refresh_gauges(context: &Context) -> Result<(), Fault> {
     let (fences, policies) = tokio::try_join!(list::<NodeFence>(context), list(context))?;
-    let watched = repair::Watched::of(&policies);
-    if *context.watched.borrow() != watched {
-        context.watched.send_replace(watched);
+    let unhealthy_conditions = repair::UnhealthyConditions::of(&policies);
+    if *context.unhealthy_conditions.borrow() != unhealthy_conditions {
+        context
+            .unhealthy_conditions
+            .send_replace(unhealthy_conditions);
     }
     let uids: HashSet<_> = (context.nodes.state().iter())
-        .filter_map(|it| it.uid())
+        .filter_map(|node| node.uid())
         .collect();
-    lock(&context.in_service).retain(&uids);
-    let with_uid = |it: &NodeFence| Some((it.spec.node_uid.clone(), status::fence(it)?));
+    lock(&context.in_service_reads).retain(&uids);
+    let with_uid = |node_fence: &NodeFence| {
+        Some((node_fence.spec.node_uid.clone(), status::fence(node_fence)?))
+    };
     let now = Timestamp::now().as_second();
     lock(&context.recent_repairs).update(now, fences.iter().filter_map(with_uid));
     let stalled = fences.iter().filter(|fence| status::is_stalled(fence));
     let stalled = stalled.filter(|fence| is_enforced(context, fence, &policies));
     metrics::gauge!(STALLED).set(stalled.count() as f64);
     let mut fences: Vec<_> = fences.iter().filter_map(status::fence).collect();
-    fences.retain(|it| it.reason != Reason::NothingToRelease);
-    let blocked = (fences.iter()).filter(|it| it.reason == Reason::OthersUnhealthy);
+    fences.retain(|fence| fence.reason != Reason::NothingToRelease);
+    let blocked = (fences.iter()).filter(|fence| fence.reason == Reason::OthersUnhealthy);
     metrics::gauge!(REPAIRS_BLOCKED).set(blocked.count() as f64);
     for phase in Phase::ALL {
         let count = fences.iter().filter(|fence| fence.phase == phase).count();
@@ -131,7 +138,8 @@ async fn count(context: &Context) -> Result<(), Fault> {
     Ok(())
 }
 
-async fn check_due(context: &Context) -> Result<(), Fault> {
+/// Checks the devices of each policy that is due, and stores the results. Followers do nothing.
+async fn run_due_checks(context: &Context) -> Result<(), Fault> {
     if !context.leads() {
         return Ok(());
     }
@@ -142,16 +150,18 @@ async fn check_due(context: &Context) -> Result<(), Fault> {
     )?;
     for policy in policies {
         let now = Timestamp::now().as_second();
-        let doubted = answering_while_off(&fences, &policy.name_any(), now);
+        let answering_nodes = answering_while_off(&fences, &policy.name_any(), now);
         let is_current = |last: &FencingStatus| {
             Some(last.observed_generation) == policy.metadata.generation
-                && !is_due(last, &doubted, now)
+                && !is_due(last, &answering_nodes, now)
         };
         let status = match (&policy.spec.fencing, last_check(&policy)) {
             (None, None) => continue,
             (Some(_), Some(last)) if is_current(last) => continue,
             (None, Some(_)) => None,
-            (Some(fencing), _) => Some(check(context, &policy, &fencing.methods, &doubted).await),
+            (Some(fencing), _) => {
+                Some(check_policy(context, &policy, &fencing.methods, &answering_nodes).await)
+            }
         };
         if context.leads() {
             let patch = Patch::Merge(
@@ -169,38 +179,44 @@ async fn check_due(context: &Context) -> Result<(), Fault> {
 
 /// Returns whether the node has run without interruption since `before` was read.
 async fn still_runs(context: &Context, before: &Node) -> bool {
-    let now = context.nodes.get(&ObjectRef::new(&before.name_any()));
-    let same = |now: &Node| {
-        node_status::ready(now) == node_status::ready(before)
-            && node_status::boot_id(now) == node_status::boot_id(before)
+    let current = context.nodes.get(&ObjectRef::new(&before.name_any()));
+    let is_unchanged = |current: &Node| {
+        node_status::ready(current) == node_status::ready(before)
+            && node_status::boot_id(current) == node_status::boot_id(before)
     };
-    now.is_some_and(|now| same(&now))
-        && leader::ask(context, before, &[]).await.is_ok_and(|answer| {
-            answer
-                .leader
-                .is_some_and(|it| it.verdict == Verdict::Running)
-        })
+    current.is_some_and(|current| is_unchanged(&current))
+        && leader::query(context, before, &[])
+            .await
+            .is_ok_and(|response| {
+                response
+                    .view
+                    .is_some_and(|view| view.verdict == Verdict::Running)
+            })
 }
 
 /// Returns the policy's unhealthy nodes that keep answering although a device reports `Off`. That
 /// device must not be proof when such a node is later cut off.
 fn answering_while_off(fences: &[NodeFence], policy: &str, now: i64) -> Vec<String> {
-    let answers = |object: &&NodeFence| {
-        let began = object.status.as_ref().and_then(|it| it.phase_time.as_ref());
-        began.is_some_and(|it| now - it.0.as_second() >= SILENT_WITHIN_S)
-            && status::fence(object).is_some_and(|fence| {
+    let is_answering_while_off = |node_fence: &&NodeFence| {
+        let began = node_fence
+            .status
+            .as_ref()
+            .and_then(|status| status.phase_time.as_ref());
+        began.is_some_and(|began| now - began.0.as_second() >= SILENT_WITHIN_S)
+            && status::fence(node_fence).is_some_and(|fence| {
                 fence.reason == Reason::AwaitingSilence && fence.policy.as_deref() == Some(policy)
             })
     };
-    (fences.iter().filter(answers).map(ResourceExt::name_any)).collect()
+    let answering = fences.iter().filter(is_answering_while_off);
+    answering.map(ResourceExt::name_any).collect()
 }
 
-/// Returns whether the devices are checked again. A doubted node that has no problem yet does not
-/// wait for the periodic check.
-fn is_due(last: &FencingStatus, doubted: &[String], now: i64) -> bool {
-    let is_reported = |node: &String| last.problems.iter().any(|it| it.node == *node);
-    let interval = if doubted.iter().all(is_reported) {
-        CHECK_EVERY_S
+/// Returns whether the devices are checked again. A node that answers while its device reports `Off`
+/// does not wait for the periodic check, unless a problem is already listed for it.
+fn is_due(last: &FencingStatus, answering_nodes: &[String], now: i64) -> bool {
+    let is_reported = |node: &String| last.problems.iter().any(|problem| problem.node == *node);
+    let interval = if answering_nodes.iter().all(is_reported) {
+        CHECK_INTERVAL_S
     } else {
         SILENT_WITHIN_S
     };
@@ -212,21 +228,26 @@ fn devices<'a>(methods: &'a [Method], nodes: &'a [Arc<CachedNode>]) -> Vec<(&'a 
     let mut devices: Vec<(&Method, &Node)> = Vec::new();
     for node in nodes {
         let name = node.name_any();
-        let mut own = Vec::from_iter(methods.iter().filter(|it| method::applies(it, &name)));
-        if own.is_empty() {
-            own.extend(methods.first());
+        let mut node_methods = Vec::from_iter(
+            methods
+                .iter()
+                .filter(|method| method::applies(method, &name)),
+        );
+        if node_methods.is_empty() {
+            node_methods.extend(methods.first());
         }
-        own.retain(|method| method.type_ != MethodType::CloudShutdownTaint);
-        devices.extend(own.into_iter().map(|method| (method, &***node)));
+        node_methods.retain(|method| method.type_ != MethodType::CloudShutdownTaint);
+        devices.extend(node_methods.into_iter().map(|method| (method, &***node)));
     }
     devices
 }
 
-async fn check(
+/// Checks the devices of the policy's Ready nodes and of `answering_nodes`, and returns the new status.
+async fn check_policy(
     context: &Context,
     policy: &NodeLivenessPolicy,
     methods: &[Method],
-    doubted: &[String],
+    answering_nodes: &[String],
 ) -> FencingStatus {
     let mut nodes = context.nodes.state();
     nodes.retain(|node| policy.spec.node_selector.matches(node.labels()));
@@ -234,7 +255,7 @@ async fn check(
     let devices = devices(methods, &nodes);
     let mut reads = Vec::new();
     for (index, &(method, node)) in devices.iter().enumerate() {
-        if node_status::ready(node) == Ready::True || doubted.contains(&node.name_any()) {
+        if node_status::ready(node) == Ready::True || answering_nodes.contains(&node.name_any()) {
             reads.push(async move { (index, method::check(context, method, node).await) });
         }
     }
@@ -243,14 +264,14 @@ async fn check(
         .collect()
         .await;
     if results.values().any(|result| *result == Ok(State::Off)) {
-        tokio::time::sleep(OUTLIVE).await;
+        tokio::time::sleep(MUST_OUTLIVE_OFF).await;
     }
 
     let generation = policy.metadata.generation.unwrap_or_default();
     // The merge patch keeps `lastNodeDeletion`, which this status leaves out.
     let mut status = FencingStatus::new(generation, Time(Timestamp::now()));
     status.node_deletion_forbidden = deletion::is_forbidden(context, from_ref(policy)).await;
-    let warning = |it| method::warning(it, nodes.iter().map(|node| &***node));
+    let warning = |method| method::warning(method, nodes.iter().map(|node| &***node));
     status.warnings = methods.iter().filter_map(warning).collect();
     for (index, (method, node)) in devices.into_iter().enumerate() {
         let problem = match results.remove(&index) {
@@ -267,7 +288,8 @@ async fn check(
             Some(Ok(State::Off)) | None => wrong_machine(policy, node, method),
         };
         let has_room = status.problems.len() < PROBLEMS_MAX;
-        if let Some(problem) = problem.filter(|it| has_room || it.reason == WRONG_MACHINE) {
+        if let Some(problem) = problem.filter(|problem| has_room || problem.reason == WRONG_MACHINE)
+        {
             tracing::warn!(
                 node = node.name_any(),
                 method = method.name,
@@ -297,13 +319,13 @@ mod tests {
     #[test]
     fn a_node_that_answers_while_off_brings_the_device_check_forward() {
         let mut last = FencingStatus::new(1, Time(Timestamp::UNIX_EPOCH));
-        let doubted = ["a".to_owned()];
+        let answering_nodes = ["a".to_owned()];
         assert!(!is_due(&last, &[], 299) && is_due(&last, &[], 300));
-        assert!(!is_due(&last, &doubted, 29) && is_due(&last, &doubted, 30));
+        assert!(!is_due(&last, &answering_nodes, 29) && is_due(&last, &answering_nodes, 30));
         let mut problem = DeviceProblem::default();
         problem.node = "a".to_owned();
         last.problems.push(problem);
-        assert!(!is_due(&last, &doubted, 299));
+        assert!(!is_due(&last, &answering_nodes, 299));
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! One HTTP/1.1 request on a connection of its own. It uses no proxy and follows no redirect itself, so
-//! credentials reach only the configured host.
+//! Sends one HTTP/1.1 request on a connection of its own. It uses no proxy and follows no redirect,
+//! so credentials reach only the configured host.
 
 use bytes::Bytes;
 use http::{Request, Response};

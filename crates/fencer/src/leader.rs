@@ -1,8 +1,9 @@
-//! Asks the leading aggregator about a node.
+//! Queries the leading aggregator for its view of a node.
 //!
 //! A kubelet can write swimlet's reason into its own Ready condition, so the Node alone proves
-//! nothing. Only the holder of the aggregators' Lease is asked, whatever others claim. The fencer
-//! connects to its pod directly, because the pod proxy would open every port of every node.
+//! nothing. The fencer queries only the holder of the aggregators' Lease, even if another aggregator
+//! claims to lead. It connects to that pod directly, because permission to use the API server's pod
+//! proxy would open every port of every node.
 
 pub(crate) mod delays;
 mod diagnosis;
@@ -23,7 +24,7 @@ use serde::de::DeserializeOwned;
 use swimlet_api::v1;
 use swimlet_cluster::Fault;
 use swimlet_cluster::connection::fault::timed;
-use swimlet_fence::{Host, Leader, Verdict};
+use swimlet_fence::{Host, Leader as LeaderView, Verdict};
 use swimlet_policy::NodeLivenessPolicy;
 use swimlet_verdict::{Brake, Rule};
 use tokio::net::TcpStream;
@@ -32,76 +33,84 @@ use tokio::time::Instant;
 use self::diagnosis::Diagnosis;
 use crate::{CALL_TIMEOUT, Context};
 
-const AGGREGATORS: &str = "app.kubernetes.io/name=swimlet,app.kubernetes.io/component=aggregator";
-/// Shorter than other calls: the leader may have died with the node, and its successor is near.
-const TIMEOUT: Duration = Duration::from_secs(2);
+const AGGREGATOR_SELECTOR: &str =
+    "app.kubernetes.io/name=swimlet,app.kubernetes.io/component=aggregator";
+/// Shorter than [`CALL_TIMEOUT`], because the leader may have run on the failed node. Another
+/// aggregator then takes over within seconds, and an early retry reaches it sooner.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The leader's view of one Node.
-pub(crate) struct Answer {
-    pub(crate) leader: Option<Leader>,
+/// The result of one query about one Node.
+pub(crate) struct LeaderResponse {
+    /// The leader's verdict on the node, and whether a pause or a circuit breaker stops fences. If the
+    /// leader did not answer, this is `None`, or reports only a pause.
+    pub(crate) view: Option<LeaderView>,
     /// Whether the node's agent left gracefully just before the silence.
     pub(crate) agent_left: bool,
     /// For how long the leader had found the node unreachable without a break.
     pub(crate) unreachable_for: Option<Duration>,
-    pub(crate) received: Instant,
+    /// When the query ended.
+    pub(crate) received_at: Instant,
     /// Why the leader gave no answer.
     pub(crate) error: Option<String>,
 }
 
-/// Returns the leader's current view of this Node object, and why it gave none. A pause is reported
-/// even then, because it also stops a release that an operator has confirmed.
-pub(crate) async fn ask(
+/// Returns the leader's current view of the Node, or why the leader did not answer. A pause is
+/// reported even then, because it also stops a release that an operator has confirmed.
+pub(crate) async fn query(
     context: &Context,
     node: &Node,
     policies: &[NodeLivenessPolicy],
-) -> Result<Answer, Fault> {
+) -> Result<LeaderResponse, Fault> {
     let leases = Api::<Lease>::namespaced(context.client.clone(), &context.config.namespace);
     let lease = timed(CALL_TIMEOUT, leases.get_opt(&context.config.lease_name)).await?;
     let paused = context.pause.update(lease.as_ref());
     let lease = lease.unwrap_or_default();
-    let answer = tokio::time::timeout(TIMEOUT, query(context, &lease, node, policies)).await;
-    let answer = answer.context("the leading aggregator did not answer");
-    Ok(match answer.flatten() {
-        Ok((mut leader, diagnosis)) => {
-            leader.paused |= paused;
-            Answer {
-                leader: Some(leader),
+    let result =
+        tokio::time::timeout(LEADER_TIMEOUT, fetch_view(context, &lease, node, policies)).await;
+    let result = result.context("the leading aggregator did not answer");
+    Ok(match result.flatten() {
+        Ok((mut view, diagnosis)) => {
+            view.paused |= paused;
+            LeaderResponse {
+                view: Some(view),
                 agent_left: diagnosis.agent_left_just_before_silence(),
                 unreachable_for: diagnosis.unreachable_for,
-                received: Instant::now(),
+                received_at: Instant::now(),
                 error: None,
             }
         }
         Err(error) => {
-            let only_paused = Leader {
+            let pause_only = LeaderView {
                 verdict: Verdict::Undecided,
                 host: Host::Unknown,
                 last_answer: None,
                 paused,
                 circuit_breaker: false,
             };
-            Answer {
-                leader: paused.then_some(only_paused),
+            LeaderResponse {
+                view: paused.then_some(pause_only),
                 agent_left: false,
                 unreachable_for: None,
-                received: Instant::now(),
+                received_at: Instant::now(),
                 error: Some(format!("{error:#}")),
             }
         }
     })
 }
 
-async fn query(
+/// Fetches the view. Fails unless the aggregator confirms that it leads, reaches the API server, and
+/// knows the Node by its UID.
+async fn fetch_view(
     context: &Context,
     lease: &Lease,
     node: &Node,
     policies: &[NodeLivenessPolicy],
-) -> anyhow::Result<(Leader, Diagnosis)> {
-    let Endpoint {
+) -> anyhow::Result<(LeaderView, Diagnosis)> {
+    let LeaderEndpoint {
         name,
         address,
         token,
-    } = Endpoint::of(context, lease).await?;
+    } = LeaderEndpoint::of(context, lease).await?;
     let status: v1::Status = get(address, &token, "status").await?;
     let path = format!("nodes/{}", node.name_any());
     let report: v1::NodeReport = get(address, &token, &path).await?;
@@ -109,34 +118,34 @@ async fn query(
         report.leads && report.told_by == name,
         "the aggregator {name} does not lead"
     );
-    let current = status.edge.api_answers && status.edge.nodes_fresh;
-    ensure!(current, "the leading aggregator has lost the API server");
+    let is_current = status.edge.api_answers && status.edge.nodes_fresh;
+    ensure!(is_current, "the leading aggregator has lost the API server");
     let diagnosis = Diagnosis::of(&report);
-    let standing = report
+    let node_state = report
         .standing
-        .filter(|it| Some(&it.uid) == node.metadata.uid.as_ref());
-    let standing = standing.context("the leading aggregator does not know this Node")?;
-    let limits = |it: &&NodeLivenessPolicy| {
-        it.spec.max_marked.is_some() && it.spec.node_selector.matches(node.labels())
+        .filter(|entry| Some(&entry.uid) == node.metadata.uid.as_ref());
+    let node_state = node_state.context("the leading aggregator does not know this Node")?;
+    let has_limit_for_node = |policy: &&NodeLivenessPolicy| {
+        policy.spec.max_marked.is_some() && policy.spec.node_selector.matches(node.labels())
     };
-    let is_pool_limit = |label: &String| label == Brake::Share.as_str();
-    let pool_is_limited = match policies.iter().find(limits) {
-        Some(pool) if status.brakes.iter().any(is_pool_limit) => {
+    let is_pool_limit_label = |label: &String| label == Brake::Share.as_str();
+    let pool_is_limited = match policies.iter().find(has_limit_for_node) {
+        Some(pool) if status.brakes.iter().any(is_pool_limit_label) => {
             // If the verdicts cannot be read, as in a very large cluster, it may be this pool.
             let verdicts = get(address, &token, "verdicts").await.ok();
-            verdicts.is_none_or(|it| suppresses_mark_in(context, &it, pool))
+            verdicts.is_none_or(|verdicts| suppresses_mark_in(context, &verdicts, pool))
         }
         _ => false,
     };
-    let blocks = |label: &String| Leader::breaker_blocks(label, pool_is_limited);
-    let leader = Leader {
+    let blocks = |label: &String| LeaderView::breaker_blocks(label, pool_is_limited);
+    let view = LeaderView {
         verdict: diagnosis.verdict(),
         host: diagnosis.host(status.shared_cause.is_some()),
-        last_answer: standing.heard_ms_ago.map(Duration::from_millis),
+        last_answer: node_state.heard_ms_ago.map(Duration::from_millis),
         paused: status.paused.is_some(),
         circuit_breaker: status.brakes.iter().any(blocks),
     };
-    Ok((leader, diagnosis))
+    Ok((view, diagnosis))
 }
 
 /// Returns whether `maxMarked` keeps a node of the pool from being marked.
@@ -149,18 +158,19 @@ fn suppresses_mark_in(
         .nodes
         .iter()
         .filter(|node| node.rule == Rule::PoolLimit.as_str());
-    let mut nodes = suppressed.filter_map(|it| context.nodes.get(&ObjectRef::new(&it.name)));
-    nodes.any(|it| pool.spec.node_selector.matches(it.labels()))
+    let mut nodes =
+        suppressed.filter_map(|verdict| context.nodes.get(&ObjectRef::new(&verdict.name)));
+    nodes.any(|node| pool.spec.node_selector.matches(node.labels()))
 }
 
 /// The leading aggregator, and the fencer's token for it.
-struct Endpoint {
+struct LeaderEndpoint {
     name: String,
     address: SocketAddr,
     token: String,
 }
 
-impl Endpoint {
+impl LeaderEndpoint {
     async fn of(context: &Context, lease: &Lease) -> anyhow::Result<Self> {
         let holder = lease
             .spec
@@ -174,18 +184,22 @@ impl Endpoint {
         let token = token.with_context(|| format!("cannot read {}", file.display()))?;
         Ok(Self {
             name: name.to_owned(),
-            address: address(context, name).await?,
+            address: admin_address(context, name).await?,
             token: token.trim().to_owned(),
         })
     }
 }
 
 /// Finds the admin port of an aggregator. The manifests name an aggregator after its node.
-async fn address(context: &Context, name: &str) -> anyhow::Result<SocketAddr> {
+async fn admin_address(context: &Context, name: &str) -> anyhow::Result<SocketAddr> {
     let pods = Api::<Pod>::namespaced(context.client.clone(), &context.config.namespace);
     let fields = format!("spec.nodeName={name},status.phase=Running");
     let pods = pods
-        .list(&ListParams::default().labels(AGGREGATORS).fields(&fields))
+        .list(
+            &ListParams::default()
+                .labels(AGGREGATOR_SELECTOR)
+                .fields(&fields),
+        )
         .await?;
     let address = pods.into_iter().find_map(|pod| {
         let containers = pod.spec?.containers.into_iter();

@@ -2,17 +2,35 @@
 //!
 //! [`swimlet_fence`] makes every decision. This crate reads the facts and performs the actions.
 //!
+//! # Reading order
+//!
+//! Read [`swimlet_fence`] first, and then:
+//!
 //! | module | responsibility |
 //! | --- | --- |
-//! | `controller` | the loop for each node: read, decide, act; and the reading during a node mark delay |
-//! | `observe`, `leader`, `observed` | the facts, from the API server and the leading aggregator |
-//! | `repair` | the facts about unhealthy conditions |
-//! | `routine` | the signs of shutdowns, drains and removals |
-//! | `cache` | what the Node watch keeps of each Node |
+//! | `controller` | the loop for each node: read, decide, act |
+//! | `observe`, `observed`, `node_status` | the facts from the API server |
+//! | `leader`, `pause` | the leading aggregator's verdict, circuit breakers and the pause |
 //! | [`device`] | Redfish, Proxmox VE, HTTP, fence agents and the cloud shutdown taint, and what each proves |
 //! | `status`, `release` | writes to the `NodeFence`, and to the Node and its pods |
-//! | `deletion` | the facts and the writes of a Node's deletion |
 //! | `health` | periodic checks of the devices, and the gauges |
+//! | `planned`, `repair`, `deletion` | nodes that left on purpose, unhealthy conditions, and a Node's deletion |
+//! | `controller::early` | power readings during a node mark delay |
+//! | `cache`, `node_history` | what the fencer keeps from the Node watch |
+//!
+//! # The checks before a power cut
+//!
+//! [`swimlet_fence`] lists the rules that allow a power cut. Every power command is sent by
+//! `Reconciler::switch` in `controller`, and this crate adds these checks:
+//!
+//! | where | check |
+//! | --- | --- |
+//! | `observe::observe` | The Node, its Lease, the fences and the policies are read live, after the power reading |
+//! | `leader::fetch_view` | The verdict comes from the holder of the aggregators' Lease, and is about this Node's UID |
+//! | `Reconciler::advance` | The facts are less than 5 s old, and this fencer leads |
+//! | `Reconciler::read_power` | A method that reported `Off` while the node ran (`WrongMachine`) gives no reading, and so gets no command |
+//! | `Reconciler::switch` | The method is not `readOnly` |
+//! | each [`device::Device::switch`] | Redfish, Proxmox VE and HTTP devices verify the machine's or plug's identity first. A fence agent cannot |
 
 mod cache;
 pub mod config;
@@ -22,14 +40,14 @@ pub mod device;
 mod health;
 mod http;
 mod leader;
+mod node_history;
 mod node_status;
 mod observe;
 mod observed;
 mod pause;
+mod planned;
 mod release;
 mod repair;
-mod routine;
-mod sightings;
 mod status;
 
 use std::sync::{Arc, Mutex};
@@ -68,20 +86,22 @@ struct Context {
     /// The election only avoids duplicate work. Safety comes from the preconditions of each write.
     leadership: watch::Sender<Leadership>,
     /// The unhealthy conditions of all policies, at most ten seconds old.
-    watched: watch::Sender<repair::Watched>,
-    /// What this process has seen of the cached Nodes, as a follower too.
-    sightings: Mutex<sightings::Sightings>,
+    unhealthy_conditions: watch::Sender<repair::UnhealthyConditions>,
+    /// Past states of the cached Nodes. Followers record them too.
+    node_history: Mutex<node_history::NodeHistory>,
     /// The recent repairs, as of at most ten seconds ago.
-    recent_repairs: Mutex<repair::Recent>,
-    in_service: Mutex<routine::InService>,
+    recent_repairs: Mutex<repair::RecentRepairs>,
+    /// When each Node was last read as neither cordoned nor being removed.
+    in_service_reads: Mutex<planned::InServiceReads>,
     /// The unreachable nodes whose mark is delayed, as of the leading aggregator's last answer.
-    delayed: Mutex<Vec<String>>,
+    delayed_nodes: Mutex<Vec<String>>,
     pause: pause::Pause,
     events: Recorder,
     logins: device::Logins,
 }
 
 impl Context {
+    /// Returns whether this fencer holds the fencers' Lease.
     fn leads(&self) -> bool {
         self.leadership.borrow().leads()
     }
@@ -91,7 +111,7 @@ fn watch_config() -> watcher::Config {
     watcher::Config::default().timeout(WATCH_SECONDS)
 }
 
-/// Runs a fencer until it is told to stop.
+/// Runs a fencer until shutdown.
 ///
 /// # Errors
 /// If it cannot start, or one of its tasks ends.
@@ -116,11 +136,11 @@ pub async fn run(config: FencerConfig, shutdown: Shutdown) -> anyhow::Result<()>
         config,
         nodes,
         leadership: watch::Sender::default(),
-        watched: watch::Sender::default(),
-        sightings: Mutex::default(),
+        unhealthy_conditions: watch::Sender::default(),
+        node_history: Mutex::default(),
         recent_repairs: Mutex::default(),
-        in_service: Mutex::default(),
-        delayed: Mutex::default(),
+        in_service_reads: Mutex::default(),
+        delayed_nodes: Mutex::default(),
         pause: pause::Pause::default(),
         events: Recorder::new(clients.main.clone(), reporter),
         logins: device::Logins::default(),
@@ -129,17 +149,18 @@ pub async fn run(config: FencerConfig, shutdown: Shutdown) -> anyhow::Result<()>
 
     let stop = shutdown.stop_token();
     // Work ends before the Lease is released, so that a successor never overlaps with it.
-    let (stop_work, resigned) = (stop.child_token(), stop.child_token());
+    let (stop_work, lease_released) = (stop.child_token(), stop.child_token());
     let mut tasks = JoinSet::new();
     let serve = supervisor::serve_admin(listener, admin::router(metrics, readiness.clone()), stop);
     tasks.spawn(async move {
         serve.await;
         "admin endpoint"
     });
-    let (shared, stopping, done) = (context.clone(), stop_work.clone(), resigned.clone());
+    let (election_context, stop_election, released) =
+        (context.clone(), stop_work.clone(), lease_released.clone());
     tasks.spawn(async move {
-        let _done = done.drop_guard();
-        elect(&shared, clients.election, identity, stopping).await;
+        let _on_exit = released.drop_guard();
+        elect(&election_context, clients.election, identity, stop_election).await;
         "election"
     });
     let fences = stop_work
@@ -158,7 +179,7 @@ pub async fn run(config: FencerConfig, shutdown: Shutdown) -> anyhow::Result<()>
     });
     supervisor::supervise(tasks, shutdown, || async move {
         stop_work.cancel();
-        resigned.cancelled().await;
+        lease_released.cancelled().await;
     })
     .await
 }
@@ -174,8 +195,11 @@ async fn elect(context: &Context, client: Client, identity: String, stop: Cancel
     let marked_nodes = || {
         let nodes = context.nodes.state().into_iter();
         let marked = nodes.filter(|node| node_status::ready(node) == Ready::Marked);
-        let delayed = lock(&context.delayed).clone();
-        marked.map(|node| node.name_any()).chain(delayed).collect()
+        let delayed_nodes = lock(&context.delayed_nodes).clone();
+        marked
+            .map(|node| node.name_any())
+            .chain(delayed_nodes)
+            .collect()
     };
     let mut changes = context.leadership.subscribe();
     let gauge = async {

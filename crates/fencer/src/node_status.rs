@@ -16,7 +16,7 @@ pub(crate) fn conditions(node: &Node) -> impl Iterator<Item = &NodeCondition> {
 
 pub(crate) fn ready(node: &Node) -> Ready {
     let ready = conditions(node).find(|condition| condition.type_ == "Ready");
-    match ready.map(|it| (&*it.status, it.reason.as_deref())) {
+    match ready.map(|condition| (&*condition.status, condition.reason.as_deref())) {
         Some(("True", _)) => Ready::True,
         Some(("Unknown", reason)) if reason == Verdict::Unreachable.reason() => Ready::Marked,
         Some(("Unknown", _)) => Ready::Unknown,
@@ -25,7 +25,7 @@ pub(crate) fn ready(node: &Node) -> Ready {
 }
 
 pub(crate) fn has_condition(node: &Node, kind: Lifecycle) -> bool {
-    conditions(node).any(|it| it.type_ == kind.as_str() && it.status == "True")
+    conditions(node).any(|condition| condition.type_ == kind.as_str() && condition.status == "True")
 }
 
 pub(crate) fn is_in_maintenance(node: &Node) -> bool {
@@ -44,8 +44,8 @@ pub(crate) fn is_held(node: &Node) -> bool {
 }
 
 pub(crate) fn announces_shutdown(node: &Node) -> bool {
-    let ready = conditions(node).find(|it| it.type_ == "Ready");
-    let message = ready.and_then(|it| it.message.as_deref());
+    let ready = conditions(node).find(|condition| condition.type_ == "Ready");
+    let message = ready.and_then(|condition| condition.message.as_deref());
     message.is_some_and(reports_shutdown)
         || has_condition(node, Lifecycle::GracefulNodeShutdownInProgress)
 }

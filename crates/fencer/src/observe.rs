@@ -21,15 +21,21 @@ use swimlet_policy::{
 use crate::cache::CachedNode;
 use crate::node_status::{boot_id, conditions, is_held, is_in_maintenance, ready};
 use crate::observed::Observed;
-use crate::{CALL_TIMEOUT, Context, deletion, leader, release, repair, routine, status};
+use crate::{CALL_TIMEOUT, Context, deletion, leader, planned, release, repair, status};
 
 /// Reads the facts; `None` if the Node is gone.
-pub(crate) async fn observe(context: &Context, cached: &Node) -> Result<Option<Observed>, Fault> {
-    let (client, name) = (&context.client, cached.name_any());
+pub(crate) async fn observe(
+    context: &Context,
+    cached_node: &Node,
+) -> Result<Option<Observed>, Fault> {
+    let (client, name) = (&context.client, cached_node.name_any());
     // One list is a consistent snapshot of this fence and all others, which the budget needs.
     let (fences, policies) = tokio::try_join!(list::<NodeFence>(context), list(context))?;
-    let object = fences.iter().find(|it| it.name_any() == name).cloned();
-    let fence = object.as_ref().and_then(status::fence);
+    let node_fence = fences
+        .iter()
+        .find(|node_fence| node_fence.name_any() == name)
+        .cloned();
+    let fence = node_fence.as_ref().and_then(status::fence);
     let phase = fence.as_ref().map(|fence| fence.phase);
     let (pods, tolerating_pods) = match phase {
         Some(phase) if phase.allows_taint() => release::pods(context, &name).await?,
@@ -39,7 +45,7 @@ pub(crate) async fn observe(context: &Context, cached: &Node) -> Result<Option<O
     let has_attachments = released && has_attachments(context, &name, &policies).await?;
     let may_delete = released && !deletion::is_forbidden(context, &policies).await;
     // The signs of life come last, so that they are the newest facts.
-    let answer = leader::ask(context, cached, &policies).await?;
+    let response = leader::query(context, cached_node, &policies).await?;
     let nodes = Api::<Node>::all(client.clone());
     let leases = Api::<Lease>::namespaced(client.clone(), "kube-node-lease");
     let (node, lease) = tokio::try_join!(
@@ -47,13 +53,13 @@ pub(crate) async fn observe(context: &Context, cached: &Node) -> Result<Option<O
         timed(CALL_TIMEOUT, leases.get_opt(&name)),
     )?;
     // A Node that was created again is reconciled when the watch shows it.
-    let Some(node) = node.filter(|node| node.metadata.uid == cached.metadata.uid) else {
+    let Some(node) = node.filter(|node| node.metadata.uid == cached_node.metadata.uid) else {
         return Ok(None);
     };
-    let all = context.nodes.state();
+    let all_nodes = context.nodes.state();
     let resolved = resolve(&policies, node.labels());
     let policy = resolved.fencing().map(|(policy, _)| policy.clone());
-    let spec = object.as_ref().map(|object| &object.spec);
+    let spec = node_fence.as_ref().map(|node_fence| &node_fence.spec);
     let facts = Facts {
         now: Timestamp::now().as_second(),
         watched: Duration::ZERO,
@@ -61,36 +67,39 @@ pub(crate) async fn observe(context: &Context, cached: &Node) -> Result<Option<O
         node: rules::Node {
             has_pods: !pods.is_empty(),
             has_attachments,
-            ..node_facts(&node, lease, &all)
+            ..node_facts(&node, lease, &all_nodes)
         },
-        policy: (policy.as_ref().and_then(|it| settings(it, &all))).ok_or(why_no_policy(&resolved)),
-        leader: answer.leader,
-        others: others(context, &name, &fences, policy.as_ref()),
+        policy: (policy
+            .as_ref()
+            .and_then(|policy| policy_facts(policy, &all_nodes)))
+        .ok_or(why_no_policy(&resolved)),
+        leader: response.view,
+        others: other_fences(context, &name, &fences, policy.as_ref()),
         readings: None,
         confirmed_off: spec
             .and_then(|spec| spec.confirmed_off.as_ref())
-            .map(|it| (it.episode, it.time.0.as_second())),
+            .map(|confirmation| (confirmation.episode, confirmation.time.0.as_second())),
         unfence: spec.and_then(|spec| Some(spec.unfence.as_ref()?.episode)),
-        health: repair::health(context, &node, policy.as_ref(), &fences, &all),
-        deletion: deletion::facts(&node, object.as_ref(), policy.as_ref(), may_delete),
+        health: repair::health(context, &node, policy.as_ref(), &fences, &all_nodes),
+        deletion: deletion::facts(&node, node_fence.as_ref(), policy.as_ref(), may_delete),
     };
-    let mut seen = Observed {
+    let mut observed = Observed {
         node,
-        object,
+        node_fence,
         fence,
         policy,
         pods,
         tolerating_pods,
-        leader_error: answer.error.clone(),
+        leader_error: response.error.clone(),
         facts,
         circumstances: Circumstances::default(),
     };
-    seen.circumstances = routine::circumstances(context, &seen, &answer).await?;
-    Ok(Some(seen))
+    observed.circumstances = planned::circumstances(context, &observed, &response).await?;
+    Ok(Some(observed))
 }
 
 fn why_no_policy(resolved: &Resolved<'_>) -> Reason {
-    let wants_fencing = (resolved.policies().iter()).any(|it| it.spec.fencing.is_some());
+    let wants_fencing = (resolved.policies().iter()).any(|policy| policy.spec.fencing.is_some());
     if resolved.overlaps() && wants_fencing {
         Reason::OverlappingPolicies
     } else {
@@ -98,9 +107,11 @@ fn why_no_policy(resolved: &Resolved<'_>) -> Reason {
     }
 }
 
+/// Returns whether both the policy and its fencing are in `Enforce` mode.
 pub(crate) fn enforces_fencing(policy: &NodeLivenessPolicy) -> bool {
     let fencing = policy.spec.fencing.as_ref();
-    policy.spec.mode == Mode::Enforce && fencing.is_some_and(|it| it.mode == Mode::Enforce)
+    policy.spec.mode == Mode::Enforce
+        && fencing.is_some_and(|fencing| fencing.mode == Mode::Enforce)
 }
 
 /// Lists all objects of a cluster-scoped kind.
@@ -124,21 +135,25 @@ async fn has_attachments(
     let mut settings = policies
         .iter()
         .filter_map(|policy| policy.spec.fencing.as_ref());
-    if settings.all(|it| it.power_on == PowerOn::Never && it.delete_node_after_seconds.is_none()) {
+    if settings.all(|fencing| {
+        fencing.power_on == PowerOn::Never && fencing.delete_node_after_seconds.is_none()
+    }) {
         return Ok(false);
     }
     let attachments = list::<VolumeAttachment>(context).await?;
-    Ok(attachments.iter().any(|it| it.spec.node_name == node))
+    Ok(attachments
+        .iter()
+        .any(|attachment| attachment.spec.node_name == node))
 }
 
 /// Returns whether the node's Ready peers are a majority in each of its control-plane roles. Some
 /// distributions run etcd and the API server on different nodes.
-fn quorum_without(node: &Node, all: &[Arc<CachedNode>]) -> bool {
+fn quorum_without(node: &Node, all_nodes: &[Arc<CachedNode>]) -> bool {
     let mut roles = CONTROL_PLANE_LABELS
         .iter()
-        .filter(|it| node.labels().contains_key(**it));
+        .filter(|role| node.labels().contains_key(**role));
     roles.all(|role| {
-        let peers = all.iter().filter(|other| {
+        let peers = all_nodes.iter().filter(|other| {
             other.metadata.name != node.metadata.name && other.labels().contains_key(*role)
         });
         2 * peers
@@ -149,11 +164,12 @@ fn quorum_without(node: &Node, all: &[Arc<CachedNode>]) -> bool {
     })
 }
 
-fn node_facts(node: &Node, lease: Option<Lease>, all: &[Arc<CachedNode>]) -> rules::Node {
+/// Returns the facts from the Node and its Lease. The caller fills in the pods and attachments.
+fn node_facts(node: &Node, lease: Option<Lease>, all_nodes: &[Arc<CachedNode>]) -> rules::Node {
     let condition = conditions(node).find(|condition| condition.type_ == "Ready");
     let times = [
-        condition.and_then(|it| Some(it.last_heartbeat_time.as_ref()?.0)),
-        condition.and_then(|it| Some(it.last_transition_time.as_ref()?.0)),
+        condition.and_then(|ready| Some(ready.last_heartbeat_time.as_ref()?.0)),
+        condition.and_then(|ready| Some(ready.last_transition_time.as_ref()?.0)),
         lease.and_then(|lease| Some(lease.spec?.renew_time?.0)),
     ];
     rules::Node {
@@ -167,15 +183,16 @@ fn node_facts(node: &Node, lease: Option<Lease>, all: &[Arc<CachedNode>]) -> rul
         held: is_held(node),
         in_maintenance: is_in_maintenance(node),
         control_plane: is_control_plane(node.labels()),
-        quorum_without_it: quorum_without(node, all),
+        quorum_without_it: quorum_without(node, all_nodes),
         has_pods: false,
         has_attachments: false,
     }
 }
 
-fn settings(policy: &NodeLivenessPolicy, all: &[Arc<CachedNode>]) -> Option<Policy> {
+/// Converts a policy's fencing settings for the rules; `None` if it has none.
+fn policy_facts(policy: &NodeLivenessPolicy, all_nodes: &[Arc<CachedNode>]) -> Option<Policy> {
     let fencing = policy.spec.fencing.as_ref()?;
-    let pool = all
+    let pool = all_nodes
         .iter()
         .filter(|node| policy.spec.node_selector.matches(node.labels()));
     let timeouts = fencing.methods.iter().map(|method| method.timeout_seconds);
@@ -196,15 +213,16 @@ fn settings(policy: &NodeLivenessPolicy, all: &[Arc<CachedNode>]) -> Option<Poli
     })
 }
 
-fn others(
+/// Returns the fences of all other nodes, for the budget.
+fn other_fences(
     context: &Context,
     name: &str,
     fences: &[NodeFence],
     policy: Option<&NodeLivenessPolicy>,
 ) -> Vec<Other> {
-    let other = |object: &NodeFence| {
-        let fence = status::fence(object)?;
-        let node = context.nodes.get(&ObjectRef::new(&object.name_any()));
+    let other = |node_fence: &NodeFence| {
+        let fence = status::fence(node_fence)?;
+        let node = context.nodes.get(&ObjectRef::new(&node_fence.name_any()));
         let labels = node.as_ref().map(|node| node.labels());
         // A fence counts where it started and where its node is now, so neither a new label nor a
         // renamed policy frees its place.
@@ -213,7 +231,7 @@ fn others(
                 || labels.is_some_and(|labels| policy.spec.node_selector.matches(labels))
         });
         Some(Other {
-            name: object.name_any(),
+            name: node_fence.name_any(),
             phase: fence.phase,
             same_pool,
             control_plane: labels.is_some_and(is_control_plane),
@@ -222,7 +240,7 @@ fn others(
     };
     fences
         .iter()
-        .filter(|it| it.name_any() != name)
+        .filter(|node_fence| node_fence.name_any() != name)
         .filter_map(other)
         .collect()
 }

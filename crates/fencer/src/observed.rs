@@ -1,4 +1,4 @@
-//! What the fencer read about one node.
+//! Defines the result of reading the facts about one node.
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use swimlet_fence::{Circumstances, Facts, Fence, Record};
@@ -6,8 +6,10 @@ use swimlet_policy::{NodeFence, NodeLivenessPolicy};
 
 /// The facts, and the objects that they came from.
 pub(crate) struct Observed {
+    /// The Node, from a live read.
     pub(crate) node: Node,
-    pub(crate) object: Option<NodeFence>,
+    pub(crate) node_fence: Option<NodeFence>,
+    /// The state that `node_fence` stores.
     pub(crate) fence: Option<Fence>,
     /// The policy that fences the node.
     pub(crate) policy: Option<NodeLivenessPolicy>,

@@ -1,4 +1,4 @@
-//! The `out-of-service` taint, and the release of a node's pods.
+//! Sets and removes the `out-of-service` taint, and releases a node's pods.
 //!
 //! The taint has the effect `NoSchedule`. With `NoExecute`, the taint eviction controller deletes
 //! pods by name, and so hits a StatefulSet's replacement. Volumes are detached for either effect.
@@ -19,9 +19,9 @@ use crate::{CALL_TIMEOUT, Context};
 pub(crate) const SHUTDOWN_TAINT: &str = "node.cloudprovider.kubernetes.io/shutdown";
 /// The reason of the `DisruptionTarget` condition on a released pod.
 const POD_REASON: &str = "DeletionByNodeFence";
-/// The API server's write throughput does not grow beyond this.
+/// How many pods are released at once. The API server's write throughput does not grow beyond this.
 const PODS_AT_ONCE: usize = 16;
-/// A message has to fit a line or two.
+/// How many remaining pods a message names. It has to fit a line or two.
 const PODS_NAMED_MAX: usize = 3;
 
 pub(crate) fn taints(node: &Node) -> impl Iterator<Item = &Taint> {
@@ -84,18 +84,18 @@ pub(crate) async fn pods(context: &Context, node: &str) -> Result<(Vec<Pod>, Vec
     let on_node = ListParams::default().fields(&format!("spec.nodeName={node}"));
     let mut pods = timed(CALL_TIMEOUT, pods.list(&on_node)).await?.items;
     pods.sort_by_key(is_daemon);
-    let remaining = pods
+    let tolerating = pods
         .iter()
         .filter(|pod| tolerates_taint(pod) && !has_ended(pod));
     let name = |pod: &Pod| format!("{}/{}", pod.namespace().unwrap_or_default(), pod.name_any());
-    let remaining = remaining.map(name).collect();
+    let tolerating = tolerating.map(name).collect();
     pods.retain(needs_release);
-    Ok((pods, remaining))
+    Ok((pods, tolerating))
 }
 
 pub(crate) fn is_daemon(pod: &Pod) -> bool {
     let mut owners = pod.owner_references().iter();
-    owners.any(|it| it.kind == "DaemonSet")
+    owners.any(|owner| owner.kind == "DaemonSet")
 }
 
 /// Names the first pods that stay, for a fence's message; `None` if none does.
@@ -123,23 +123,24 @@ fn has_ended(pod: &Pod) -> bool {
     matches!(phase, Some("Failed" | "Succeeded"))
 }
 
-/// Matches as the scheduler does. The replacement of such a pod could land on the same node.
+/// Matches tolerations as the scheduler does. The replacement of such a pod could land on the same node.
 fn tolerates_taint(pod: &Pod) -> bool {
     let matches = |toleration: &Toleration| {
-        let is =
+        let equals =
             |field: &Option<String>, wanted: &str| field.as_deref().unwrap_or_default() == wanted;
         let (key, effect) = (&toleration.key, &toleration.effect);
-        (is(key, "") || is(key, TAINT_KEY))
-            && (is(effect, "") || is(effect, TAINT_EFFECT))
-            && (is(&toleration.operator, "Exists") || is(&toleration.value, TAINT_VALUE))
+        (equals(key, "") || equals(key, TAINT_KEY))
+            && (equals(effect, "") || equals(effect, TAINT_EFFECT))
+            && (equals(&toleration.operator, "Exists") || equals(&toleration.value, TAINT_VALUE))
     };
     let mut tolerations = pod
         .spec
         .iter()
-        .flat_map(|it| it.tolerations.iter().flatten());
+        .flat_map(|spec| spec.tolerations.iter().flatten());
     tolerations.any(matches)
 }
 
+/// Returns whether the fencer must delete the pod, so that its workload can continue elsewhere.
 fn needs_release(pod: &Pod) -> bool {
     let is_mirror = pod
         .annotations()
@@ -155,7 +156,7 @@ fn needs_release(pod: &Pod) -> bool {
     // A pod that ended by itself stays as a record, unless its deletion waits for the kubelet.
     match pod.metadata.deletion_grace_period_seconds {
         Some(seconds) => seconds > 0,
-        None => conditions(pod).any(|it| it.reason.as_deref() == Some(POD_REASON)),
+        None => conditions(pod).any(|condition| condition.reason.as_deref() == Some(POD_REASON)),
     }
 }
 
@@ -167,10 +168,10 @@ pub(crate) async fn release(context: &Context, pods: &[Pod]) -> Result<(), Fault
         .collect()
         .await;
     // A conflict means that the name has a new UID: the pod's own controller was faster.
-    let failed = |result: &Result<(), Fault>| {
+    let is_failure = |result: &Result<(), Fault>| {
         !matches!(result, Ok(()) | Err(Fault::NotFound | Fault::Conflict))
     };
-    results.into_iter().find(failed).unwrap_or(Ok(()))
+    results.into_iter().find(is_failure).unwrap_or(Ok(()))
 }
 
 /// Does what the pod garbage collector would do up to 20 s later. A Job needs the terminal phase.
@@ -194,14 +195,16 @@ async fn release_pod(context: &Context, pod: &Pod) -> Result<(), Fault> {
         )
         .await?;
     }
-    let this_pod = Preconditions {
+    let same_uid = Preconditions {
         uid: pod.uid(),
         resource_version: None,
     };
-    let now = DeleteParams::default()
+    let immediately = DeleteParams::default()
         .grace_period(0)
-        .preconditions(this_pod);
-    timed(CALL_TIMEOUT, api.delete(&name, &now)).await.map(drop)
+        .preconditions(same_uid);
+    timed(CALL_TIMEOUT, api.delete(&name, &immediately))
+        .await
+        .map(drop)
 }
 
 #[cfg(test)]
@@ -211,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_pods_that_hold_up_a_workload_are_released() {
+    fn only_pods_that_block_a_workload_are_released() {
         let released = |metadata: Value, toleration: Value, phase: &str, reason: Option<&str>| {
             let conditions =
                 reason.map(|reason| [json!({"type": "", "status": "", "reason": reason})]);

@@ -13,7 +13,7 @@ use crate::cache::CachedNode;
 use crate::node_status::{
     announces_shutdown, conditions, has_drain_condition, is_held, is_in_maintenance, ready,
 };
-use crate::{Context, lock, release, routine, status};
+use crate::{Context, lock, planned, release, status};
 
 /// The taints of a node that is joining or stopped.
 const TRANSITION_TAINTS: [&str; 3] = [
@@ -26,14 +26,21 @@ const REGISTRATION: SignedDuration = SignedDuration::from_secs(30);
 /// Provisioning may reboot a new node, which changes its Ready condition before it was ever True.
 const PROVISIONING: SignedDuration = SignedDuration::from_mins(15);
 
-/// The pools that have unhealthy conditions. It only decides which Nodes are read live.
+/// Each pool's `unhealthyConditions`. They only select the Nodes that are read live.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct Watched(Vec<(LabelSelector, Vec<UnhealthyCondition>)>);
+pub(crate) struct UnhealthyConditions(Vec<(LabelSelector, Vec<UnhealthyCondition>)>);
 
-impl Watched {
+impl UnhealthyConditions {
     pub(crate) fn of(policies: &[NodeLivenessPolicy]) -> Self {
-        let repairing = policies.iter().filter(|it| !listed(it).is_empty());
-        let pool = |it: &NodeLivenessPolicy| (it.spec.node_selector.clone(), listed(it).to_vec());
+        let repairing = policies
+            .iter()
+            .filter(|policy| !listed_conditions(policy).is_empty());
+        let pool = |policy: &NodeLivenessPolicy| {
+            (
+                policy.spec.node_selector.clone(),
+                listed_conditions(policy).to_vec(),
+            )
+        };
         Self(repairing.map(pool).collect())
     }
 
@@ -44,12 +51,13 @@ impl Watched {
     }
 }
 
-/// The nodes that block their pool's repairs because of their own. Another controller may delete such
-/// a Node, and its fence with it. There is at most one entry per repair in [`RECOVERY_S`].
+/// The policy and the time of each recent repair, by Node UID. A recent repair blocks other repairs in
+/// its pool, even if another controller deletes the Node and its fence with it. There is at most one
+/// entry per repair in [`RECOVERY_S`].
 #[derive(Debug, Default)]
-pub(crate) struct Recent(HashMap<String, (Option<String>, i64)>);
+pub(crate) struct RecentRepairs(HashMap<String, (Option<String>, i64)>);
 
-impl Recent {
+impl RecentRepairs {
     /// Records the fences, each with the UID of its Node. `now` is in Unix seconds.
     pub(crate) fn update(&mut self, now: i64, fences: impl Iterator<Item = (String, Fence)>) {
         for (uid, fence) in fences {
@@ -67,16 +75,17 @@ impl Recent {
     }
 }
 
-fn listed(policy: &NodeLivenessPolicy) -> &[UnhealthyCondition] {
+fn listed_conditions(policy: &NodeLivenessPolicy) -> &[UnhealthyCondition] {
     let fencing = policy.spec.fencing.as_ref();
-    fencing.map_or(&[], |it| &it.unhealthy_conditions)
+    fencing.map_or(&[], |fencing| &fencing.unhealthy_conditions)
 }
 
+/// Returns the listed conditions that the node matches now.
 fn symptoms(listed: &[UnhealthyCondition], node: &Node) -> impl Iterator<Item = Symptom> {
     listed.iter().filter_map(move |entry| {
-        let found = conditions(node).find(|it| it.type_ == entry.type_);
-        let found = found.filter(|condition| condition.status == entry.status.as_str())?;
-        let onset = found.last_transition_time.as_ref().map(|it| it.0);
+        let condition = conditions(node).find(|condition| condition.type_ == entry.type_);
+        let condition = condition.filter(|condition| condition.status == entry.status.as_str())?;
+        let onset = condition.last_transition_time.as_ref().map(|time| time.0);
         Some(Symptom {
             condition: entry.to_string(),
             onset: format!("{entry}/{}", onset.unwrap_or_default()),
@@ -86,11 +95,11 @@ fn symptoms(listed: &[UnhealthyCondition], node: &Node) -> impl Iterator<Item = 
 }
 
 fn is_joining_or_leaving(node: &Node) -> bool {
-    let Some(ready) = conditions(node).find(|it| it.type_ == "Ready") else {
+    let Some(ready) = conditions(node).find(|condition| condition.type_ == "Ready") else {
         return true;
     };
-    routine::is_being_removed(node)
-        || release::taints(node).any(|it| TRANSITION_TAINTS.contains(&&*it.key))
+    planned::is_being_removed(node)
+        || release::taints(node).any(|taint| TRANSITION_TAINTS.contains(&&*taint.key))
         || announces_shutdown(node)
         || has_never_been_ready(node, ready)
 }
@@ -104,7 +113,7 @@ fn has_never_been_ready(node: &Node, ready: &NodeCondition) -> bool {
 
 fn is_new(node: &Node, now: Timestamp) -> bool {
     let created = node.creation_timestamp();
-    created.is_none_or(|it| now.duration_since(it.0) < PROVISIONING)
+    created.is_none_or(|created| now.duration_since(created.0) < PROVISIONING)
 }
 
 /// Returns the facts about a node that was read live, and about its pool from the cache.
@@ -113,21 +122,26 @@ pub(crate) fn health(
     node: &Node,
     policy: Option<&NodeLivenessPolicy>,
     fences: &[NodeFence],
-    all: &[Arc<CachedNode>],
+    all_nodes: &[Arc<CachedNode>],
 ) -> Health {
-    let Some(policy) = policy.filter(|it| !listed(it).is_empty()) else {
+    let Some(policy) = policy.filter(|policy| !listed_conditions(policy).is_empty()) else {
         return Health::default();
     };
-    let listed = listed(policy);
+    let listed = listed_conditions(policy);
     let peer = |other: &Arc<CachedNode>| {
-        let object = (fences.iter()).find(|it| it.metadata.name == other.metadata.name);
-        let fence = object.and_then(status::fence);
-        // As in the budget, a new label does not hide a fence.
+        let node_fence =
+            (fences.iter()).find(|node_fence| node_fence.metadata.name == other.metadata.name);
+        let fence = node_fence.and_then(status::fence);
+        // As in the budget, a fence still counts after its node's labels have changed.
         let same_pool = policy.spec.node_selector.matches(other.labels())
-            || (fence.as_ref()).is_some_and(|it| it.policy == policy.metadata.name);
-        let is_away = fence.as_ref().is_some_and(|it| !it.phase.has_ended())
-            && object.is_some_and(|it| status::record(it).planned);
-        if is_away || is_held(other) || is_in_maintenance(other) || has_drain_condition(other) {
+            || (fence.as_ref()).is_some_and(|fence| fence.policy == policy.metadata.name);
+        let left_on_purpose = fence.as_ref().is_some_and(|fence| !fence.phase.has_ended())
+            && node_fence.is_some_and(|node_fence| status::record(node_fence).planned);
+        if left_on_purpose
+            || is_held(other)
+            || is_in_maintenance(other)
+            || has_drain_condition(other)
+        {
             return same_pool.then(|| Peer::excused(fence));
         }
         let matches = symptoms(listed, other).next().is_some();
@@ -137,13 +151,17 @@ pub(crate) fn health(
             fence,
         })
     };
-    let others = (all.iter()).filter(|it| it.metadata.name != node.metadata.name);
+    let others = (all_nodes.iter()).filter(|other| other.metadata.name != node.metadata.name);
     let was_ready = node
         .uid()
-        .is_some_and(|uid| lock(&context.sightings).ready.contains(&uid));
-    let exists = |uid: &str| all.iter().any(|it| it.metadata.uid.as_deref() == Some(uid));
+        .is_some_and(|uid| lock(&context.node_history).ready.contains(&uid));
+    let exists = |uid: &str| {
+        all_nodes
+            .iter()
+            .any(|other| other.metadata.uid.as_deref() == Some(uid))
+    };
     let has_deleted = lock(&context.recent_repairs).has_deleted(&policy.name_any(), exists);
-    let deleted = has_deleted.then_some(Peer {
+    let deleted_peer = has_deleted.then_some(Peer {
         matches: true,
         ready: false,
         fence: None,
@@ -153,7 +171,7 @@ pub(crate) fn health(
         joining_or_leaving: is_joining_or_leaving(node)
             || (!was_ready && is_new(node, Timestamp::now())),
         runs_this_fencer: context.config.node_name == node.name_any(),
-        peers: others.filter_map(peer).chain(deleted).collect(),
+        peers: others.filter_map(peer).chain(deleted_peer).collect(),
         ..Health::default()
     }
 }
@@ -185,7 +203,7 @@ mod tests {
             last_repair_time: None,
         };
         let blocks = |phase, later: i64, policy, exists: bool| {
-            let mut recent = Recent::default();
+            let mut recent = RecentRepairs::default();
             recent.update(0, [("uid".to_owned(), fence(phase))].into_iter());
             recent.update(later, std::iter::empty());
             recent.has_deleted(policy, |_| exists)

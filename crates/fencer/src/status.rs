@@ -34,8 +34,8 @@ const PHASES: [(Phase, api::Phase); 8] = [
 ];
 
 /// Returns the stored state; `None` if the object has no status yet.
-pub(crate) fn fence(object: &NodeFence) -> Option<Fence> {
-    let status = object.status.as_ref()?;
+pub(crate) fn fence(node_fence: &NodeFence) -> Option<Fence> {
+    let status = node_fence.status.as_ref()?;
     Some(Fence {
         phase: PHASES.iter().find(|(_, stored)| *stored == status.phase)?.0,
         // A later release may have written a reason that this one does not know.
@@ -62,9 +62,10 @@ pub(crate) fn fence(object: &NodeFence) -> Option<Fence> {
     })
 }
 
-pub(crate) fn record(object: &NodeFence) -> Record {
+/// Returns what was stored beside the fence's state.
+pub(crate) fn record(node_fence: &NodeFence) -> Record {
     let mut record = Record::default();
-    if let Some(status) = &object.status {
+    if let Some(status) = &node_fence.status {
         record.planned = status.planned;
         record.repaired_onsets.clone_from(&status.repaired_onsets);
     }
@@ -72,30 +73,33 @@ pub(crate) fn record(object: &NodeFence) -> Record {
 }
 
 /// Returns whether the stored reason, after the time in its phase, stalls the fence now.
-fn stalls(status: &NodeFenceStatus) -> bool {
+fn is_stalled_now(status: &NodeFenceStatus) -> bool {
     let since = status.phase_time.as_ref();
     let in_phase =
-        since.and_then(|it| Duration::try_from(Timestamp::now().duration_since(it.0)).ok());
+        since.and_then(|since| Duration::try_from(Timestamp::now().duration_since(since.0)).ok());
     Reason::parse(&status.reason)
-        .is_some_and(|it| it.is_stalled_after(in_phase.unwrap_or_default()))
+        .is_some_and(|reason| reason.is_stalled_after(in_phase.unwrap_or_default()))
 }
 
 fn has_stalled_condition(status: &NodeFenceStatus) -> bool {
     let mut conditions = status.conditions.iter();
-    conditions.any(|it| it.type_ == STALLED && it.status == true.into())
+    conditions.any(|condition| condition.type_ == STALLED && condition.status == true.into())
 }
 
 /// Returns whether the fence is unlikely to continue without an operator.
-pub(crate) fn is_stalled(object: &NodeFence) -> bool {
-    object.status.as_ref().is_some_and(stalls)
+pub(crate) fn is_stalled(node_fence: &NodeFence) -> bool {
+    node_fence.status.as_ref().is_some_and(is_stalled_now)
 }
 
 /// Returns whether the status must be stored again, although its phase and reason are the same.
-pub(crate) fn is_outdated(object: &NodeFence, message: &str) -> bool {
-    let status = object.status.as_ref();
-    status.is_some_and(|it| it.message != message || has_stalled_condition(it) != stalls(it))
+pub(crate) fn is_outdated(node_fence: &NodeFence, message: &str) -> bool {
+    let status = node_fence.status.as_ref();
+    status.is_some_and(|status| {
+        status.message != message || has_stalled_condition(status) != is_stalled_now(status)
+    })
 }
 
+/// Writes the fence into the status, with the time of its phase and its conditions.
 fn update(status: &mut NodeFenceStatus, fence: &Fence, message: &str) {
     let now = Time(Timestamp::now());
     let time = |second| Time(Timestamp::from_second(second).unwrap_or_default());
@@ -122,24 +126,24 @@ fn update(status: &mut NodeFenceStatus, fence: &Fence, message: &str) {
     });
     status.last_repair_time = fence.last_repair_time.map(time);
     let released = matches!(fence.phase, Phase::Released | Phase::Returning);
-    for (type_, applies) in [("Released", released), (STALLED, stalls(status))] {
+    for (type_, applies) in [("Released", released), (STALLED, is_stalled_now(status))] {
         Condition::new(type_, applies, &status.reason, message, now.clone())
             .set_in(&mut status.conditions);
     }
 }
 
-/// Stores and announces the state, and creates the object if needed. Fails with a conflict if the object has
-/// changed since it was read.
+/// Stores the state, and records an Event if it has changed. Creates the `NodeFence` if needed, and
+/// fails with a conflict if that has changed since it was read.
 pub(crate) async fn save(
     context: &Context,
-    seen: &Observed,
+    observed: &Observed,
     fence: &Fence,
     message: &str,
 ) -> Result<(), Fault> {
     let (fences, params) = (Api::all(context.client.clone()), PostParams::default());
-    let (node, name) = (&seen.node, seen.node.name_any());
-    let mut object = match &seen.object {
-        Some(object) => object.clone(),
+    let (node, name) = (&observed.node, observed.node.name_any());
+    let mut node_fence = match &observed.node_fence {
+        Some(node_fence) => node_fence.clone(),
         None => {
             let mut new = NodeFence::new(&name, NodeFenceSpec::new(node.uid().unwrap_or_default()));
             // The garbage collector deletes the fence with its Node.
@@ -147,37 +151,56 @@ pub(crate) async fn save(
             timed(CALL_TIMEOUT, fences.create(&params, &new)).await?
         }
     };
-    let status = object.status.get_or_insert_default();
-    let summary = |it: &NodeFenceStatus| (it.phase, it.reason.clone(), has_stalled_condition(it));
+    let status = node_fence.status.get_or_insert_default();
+    let summary = |status: &NodeFenceStatus| {
+        (
+            status.phase,
+            status.reason.clone(),
+            has_stalled_condition(status),
+        )
+    };
     let before = summary(status);
     update(status, fence, message);
-    let record = seen.record_for(fence);
+    let record = observed.record_for(fence);
     (status.planned, status.repaired_onsets) = (record.planned, record.repaired_onsets);
-    let remaining = seen.remaining_pods(fence).iter().take(REMAINING_PODS_MAX);
+    let remaining = observed
+        .remaining_pods(fence)
+        .iter()
+        .take(REMAINING_PODS_MAX);
     status.remaining_pods = remaining.cloned().collect();
     let (changed, stalled) = (summary(status) != before, has_stalled_condition(status));
-    timed(CALL_TIMEOUT, fences.replace_status(&name, &params, &object)).await?;
+    timed(
+        CALL_TIMEOUT,
+        fences.replace_status(&name, &params, &node_fence),
+    )
+    .await?;
     if changed {
-        announce(context, node, fence, stalled, message).await;
+        log_and_record_event(context, node, fence, stalled, message).await;
     }
     Ok(())
 }
 
 /// Deletes the fence of an earlier Node of the same name.
-pub(crate) async fn delete(context: &Context, object: &NodeFence) -> Result<(), Fault> {
+pub(crate) async fn delete(context: &Context, node_fence: &NodeFence) -> Result<(), Fault> {
     let fences = Api::<NodeFence>::all(context.client.clone());
-    let this = Preconditions {
-        uid: object.uid(),
+    let same_uid = Preconditions {
+        uid: node_fence.uid(),
         resource_version: None,
     };
-    let params = DeleteParams::default().preconditions(this);
-    timed(CALL_TIMEOUT, fences.delete(&object.name_any(), &params))
+    let params = DeleteParams::default().preconditions(same_uid);
+    timed(CALL_TIMEOUT, fences.delete(&node_fence.name_any(), &params))
         .await
         .map(drop)
 }
 
 /// Logs a new phase, reason or stall, and records it as an Event on the Node.
-async fn announce(context: &Context, node: &Node, fence: &Fence, stalled: bool, message: &str) {
+async fn log_and_record_event(
+    context: &Context,
+    node: &Node,
+    fence: &Fence,
+    stalled: bool,
+    message: &str,
+) {
     let (phase, reason) = (fence.phase.as_str(), fence.reason.as_str());
     tracing::info!(
         node = node.name_any(),
@@ -216,37 +239,37 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_repair_is_stored_whole_and_an_older_fence_is_none() {
+    fn a_repair_round_trips_and_a_status_of_an_earlier_release_has_none() {
         let older = serde_json::json!({"metadata": {}, "spec": {"nodeUID": "uid"}, "status": {
             "phase": "PoweringOff", "reason": "PoweringOff", "message": "",
             "episode": 1, "heartbeat": "h", "bootID": "b",
         }});
-        let mut object: NodeFence = serde_json::from_value(older).unwrap();
-        let mut state = fence(&object).unwrap();
+        let mut node_fence: NodeFence = serde_json::from_value(older).unwrap();
+        let mut state = fence(&node_fence).unwrap();
         assert_eq!((&state.repair, state.last_repair_time), (&None, None));
         state.last_repair_time = Some(1);
         state.repair = Some(Repair {
             condition: "Ready=False".to_owned(),
             silent_time: Some(2),
         });
-        update(object.status.as_mut().unwrap(), &state, "m");
-        assert_eq!(fence(&object), Some(state));
+        update(node_fence.status.as_mut().unwrap(), &state, "m");
+        assert_eq!(fence(&node_fence), Some(state));
     }
 
     #[test]
-    fn a_wait_that_outlasts_its_patience_is_stored_again_as_stalled() {
-        let mut object = NodeFence::new("n", NodeFenceSpec::new("uid".to_owned()));
-        let status = object.status.get_or_insert_default();
+    fn a_long_wait_is_stored_again_as_stalled() {
+        let mut node_fence = NodeFence::new("n", NodeFenceSpec::new("uid".to_owned()));
+        let status = node_fence.status.get_or_insert_default();
         status.reason = "NotConfirmed".to_owned();
-        let waiting = fence(&object).unwrap();
-        update(object.status.as_mut().unwrap(), &waiting, "m");
-        assert!(!is_stalled(&object) && !is_outdated(&object, "m"));
+        let waiting = fence(&node_fence).unwrap();
+        update(node_fence.status.as_mut().unwrap(), &waiting, "m");
+        assert!(!is_stalled(&node_fence) && !is_outdated(&node_fence, "m"));
 
         let since = Time(Timestamp::now() - SignedDuration::from_mins(3));
-        object.status.as_mut().unwrap().phase_time = Some(since);
-        assert!(is_stalled(&object) && is_outdated(&object, "m"));
-        update(object.status.as_mut().unwrap(), &waiting, "m");
-        assert!(has_stalled_condition(object.status.as_ref().unwrap()));
-        assert!(!is_outdated(&object, "m"));
+        node_fence.status.as_mut().unwrap().phase_time = Some(since);
+        assert!(is_stalled(&node_fence) && is_outdated(&node_fence, "m"));
+        update(node_fence.status.as_mut().unwrap(), &waiting, "m");
+        assert!(has_stalled_condition(node_fence.status.as_ref().unwrap()));
+        assert!(!is_outdated(&node_fence, "m"));
     }
 }

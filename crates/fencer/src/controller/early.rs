@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
 use self::attempts::{Attempts, Outcome};
-use super::{FACTS_MAX_AGE, NODES_AT_ONCE, Progress, Reconciler};
+use super::{FACTS_MAX_AGE, NODES_AT_ONCE, Reconciler, TrackedFence};
 use crate::cache::CachedNode;
 use crate::leader::delays::{Poller, report_off};
 use crate::observe::{enforces_fencing, list, observe};
@@ -44,13 +44,15 @@ pub(super) struct Proof {
     read_at: Instant,
 }
 
-struct EarlyReader<'a> {
+/// Tries to prove delayed nodes off.
+struct EarlyProver<'a> {
     reconciler: &'a Reconciler,
     attempts: Mutex<Attempts>,
-    /// The reports within [`RESERVED_FOR`], which the pools' budgets limit.
-    reserved: Mutex<Vec<Reservation>>,
+    /// The nodes that were reported off within [`RESERVED_FOR`]. The pools' budgets limit their number.
+    reservations: Mutex<Vec<Reservation>>,
 }
 
+/// The place in the budget of a node that was reported off, until its fence opens.
 struct Reservation {
     at: Instant,
     node: String,
@@ -60,17 +62,17 @@ struct Reservation {
 
 /// Never returns. Followers poll too, so that they can replace a leader on a delayed node.
 pub(super) async fn run(reconciler: &Reconciler, proofs: mpsc::Receiver<Proof>) {
-    let reader = EarlyReader {
+    let prover = EarlyProver {
         reconciler,
         attempts: Mutex::default(),
-        reserved: Mutex::default(),
+        reservations: Mutex::default(),
     };
-    let (due, mut queued) = mpsc::channel(NODES_AT_ONCE.into());
-    let work = async {
+    let (enqueue, mut queue) = mpsc::channel(NODES_AT_ONCE.into());
+    let run_attempts = async {
         let mut running = FuturesUnordered::new();
         loop {
             tokio::select! {
-                Some(node) = queued.recv() => running.push(reader.attempt(node)),
+                Some(node) = queue.recv() => running.push(prover.attempt(node)),
                 Some(()) = running.next() => {}
             }
         }
@@ -86,10 +88,10 @@ pub(super) async fn run(reconciler: &Reconciler, proofs: mpsc::Receiver<Proof>) 
                 );
             }
             let names = result.unwrap_or_default();
-            lock(&reconciler.context.delayed).clone_from(&names);
-            for node in reader.due(&names, &mut policies).await {
+            lock(&reconciler.context.delayed_nodes).clone_from(&names);
+            for node in prover.due_nodes(&names, &mut policies).await {
                 // The receiver outlives this loop.
-                let _ = due.send(node).await;
+                let _ = enqueue.send(node).await;
             }
             sleep(if failures < QUICK_RETRIES {
                 POLL_INTERVAL
@@ -99,36 +101,49 @@ pub(super) async fn run(reconciler: &Reconciler, proofs: mpsc::Receiver<Proof>) 
             .await;
         }
     };
-    tokio::join!(work, poll, report_shared(&reconciler.context, proofs));
+    tokio::join!(
+        run_attempts,
+        poll,
+        report_queued_proofs(&reconciler.context, proofs)
+    );
 }
 
-impl EarlyReader<'_> {
+impl EarlyProver<'_> {
     /// Returns the nodes to read now. In a mass failure, only the first few are ever read.
-    async fn due(
+    async fn due_nodes(
         &self,
         names: &[String],
-        cached: &mut Option<(Instant, Vec<NodeLivenessPolicy>)>,
+        cached_policies: &mut Option<(Instant, Vec<NodeLivenessPolicy>)>,
     ) -> Vec<Arc<CachedNode>> {
         let context = &self.reconciler.context;
         if names.is_empty() || !context.leads() {
             return Vec::new();
         }
-        if cached
+        if cached_policies
             .as_ref()
             .is_none_or(|(at, _)| at.elapsed() > POLICIES_MAX_AGE)
         {
-            // The periodic count of the fences reports a list that keeps failing.
-            *cached = list(context).await.ok().map(|all| (Instant::now(), all));
+            // `health` logs the error if this list keeps failing.
+            *cached_policies = list(context)
+                .await
+                .ok()
+                .map(|listed| (Instant::now(), listed));
         }
-        let policies = cached.as_ref().map_or(&[][..], |(_, all)| all);
-        let is_fenced = |node: &Arc<CachedNode>| {
+        let policies = cached_policies
+            .as_ref()
+            .map_or(&[][..], |(_, listed)| listed);
+        let has_enforced_fencing = |node: &Arc<CachedNode>| {
             let fencing = resolve(policies, node.labels()).fencing();
             fencing.is_some_and(|(policy, _)| enforces_fencing(policy))
         };
         let nodes = names
             .iter()
             .filter_map(|name| context.nodes.get(&ObjectRef::new(name)));
-        let mut nodes = Vec::from_iter(nodes.filter(is_fenced).take(NODES_AT_ONCE.into()));
+        let mut nodes = Vec::from_iter(
+            nodes
+                .filter(has_enforced_fencing)
+                .take(NODES_AT_ONCE.into()),
+        );
         let mut attempts = lock(&self.attempts);
         nodes.retain(|node| attempts.begin(&node.name_any(), Instant::now()));
         nodes
@@ -144,25 +159,25 @@ impl EarlyReader<'_> {
 
     /// Reads the facts, the power and the facts again. `outcome` is set even if it fails.
     async fn prove_off(&self, node: &CachedNode, outcome: &mut Outcome) -> anyhow::Result<()> {
-        let (context, mut progress) = (&self.reconciler.context, Progress::default());
-        let Some(mut seen) = self.observe(node, &mut progress).await? else {
+        let (context, mut tracked) = (&self.reconciler.context, TrackedFence::default());
+        let Some(mut observed) = self.observe(node, &mut tracked).await? else {
             return Ok(());
         };
-        let Some(preview) = Preview::begin(seen.fence.as_ref(), &seen.facts) else {
+        let Some(preview) = Preview::begin(observed.fence.as_ref(), &observed.facts) else {
             return Ok(());
         };
-        if self.decide(&preview, &mut seen) != Early::ReadPower {
+        if self.decide(&preview, &mut observed) != Early::ReadPower {
             return Ok(());
         }
         let read_at = Instant::now();
-        seen.fence = Some(preview.fence().clone());
-        self.reconciler.read_power(&seen, &mut progress).await;
+        observed.fence = Some(preview.fence().clone());
+        self.reconciler.read_power(&observed, &mut tracked).await;
         *outcome = Outcome::NoProof;
-        let Some(mut seen) = self.observe(node, &mut progress).await? else {
+        let Some(mut observed) = self.observe(node, &mut tracked).await? else {
             return Ok(());
         };
-        let Early::Report(method) = self.decide(&preview, &mut seen) else {
-            let errors = progress.read_errors.join("; ");
+        let Early::Report(method) = self.decide(&preview, &mut observed) else {
+            let errors = tracked.read_errors.join("; ");
             tracing::info!(
                 node = node.name_any(),
                 errors,
@@ -180,13 +195,14 @@ impl EarlyReader<'_> {
         Ok(())
     }
 
+    /// Reads the facts, and adds the remembered readings. Fails if that takes too long.
     async fn observe(
         &self,
         node: &CachedNode,
-        progress: &mut Progress,
+        tracked: &mut TrackedFence,
     ) -> Result<Option<Observed>, Fault> {
         let began = Instant::now();
-        let Some(mut seen) = observe(&self.reconciler.context, node).await? else {
+        let Some(mut observed) = observe(&self.reconciler.context, node).await? else {
             return Ok(None);
         };
         if began.elapsed() >= FACTS_MAX_AGE {
@@ -197,26 +213,27 @@ impl EarlyReader<'_> {
             |policy: &NodeLivenessPolicy| Some((policy.uid()?, policy.metadata.generation?));
         let (now, version) = (
             self.reconciler.origin.elapsed(),
-            seen.policy.as_ref().and_then(version),
+            observed.policy.as_ref().and_then(version),
         );
-        progress.memory.recall(now, version, &mut seen.facts);
-        Ok(Some(seen))
+        tracked.memory.recall(now, version, &mut observed.facts);
+        Ok(Some(observed))
     }
 
     /// Decides as if each recently reported node had begun its release, so that nodes which fail
     /// together cannot exceed the budget.
-    fn decide(&self, preview: &Preview, seen: &mut Observed) -> Early {
-        let facts = &mut seen.facts;
+    fn decide(&self, preview: &Preview, observed: &mut Observed) -> Early {
+        let facts = &mut observed.facts;
         let policy = preview.fence().policy.clone().unwrap_or_default();
-        let mut reserved = lock(&self.reserved);
-        reserved.retain(|other| other.at.elapsed() < RESERVED_FOR && other.node != facts.node.name);
-        for other in reserved.iter() {
-            let has_place =
+        let mut reservations = lock(&self.reservations);
+        reservations
+            .retain(|other| other.at.elapsed() < RESERVED_FOR && other.node != facts.node.name);
+        for other in reservations.iter() {
+            let uses_budget =
                 |fence: &Other| fence.phase == Phase::Admitted || fence.phase.is_acting();
             if !facts
                 .others
                 .iter()
-                .any(|fence| fence.name == other.node && has_place(fence))
+                .any(|fence| fence.name == other.node && uses_budget(fence))
             {
                 facts.others.push(Other {
                     name: other.node.clone(),
@@ -227,9 +244,9 @@ impl EarlyReader<'_> {
                 });
             }
         }
-        let early = preview.decide(&seen.circumstances, facts);
+        let early = preview.decide(&observed.circumstances, facts);
         if matches!(early, Early::Report(_)) {
-            reserved.push(Reservation {
+            reservations.push(Reservation {
                 at: Instant::now(),
                 node: facts.node.name.clone(),
                 policy,
@@ -241,19 +258,23 @@ impl EarlyReader<'_> {
 }
 
 /// Queues the proof of an open fence for the leader, so that the fence need not wait for it. A repair
-/// needs the mark, and the connection cleaners obey a delay that outlasts Kubernetes' own mark.
-pub(super) fn share_proof(proofs: &mpsc::Sender<Proof>, seen: &Observed) {
-    let age = seen.facts.readings.as_ref().map(|readings| readings.age);
+/// needs the mark, and the connection cleaners wait for the delay even after Kubernetes' own mark.
+pub(super) fn share_proof(proofs: &mpsc::Sender<Proof>, observed: &Observed) {
+    let age = observed
+        .facts
+        .readings
+        .as_ref()
+        .map(|readings| readings.age);
     if let Some(read_at) = age.and_then(|age| Instant::now().checked_sub(age)) {
-        // If the queue is full, the delay merely runs on.
+        // If the queue is full, the delay just continues.
         let _ = proofs.try_send(Proof {
-            node: seen.node.clone(),
+            node: observed.node.clone(),
             read_at,
         });
     }
 }
 
-async fn report_shared(context: &Context, mut proofs: mpsc::Receiver<Proof>) {
+async fn report_queued_proofs(context: &Context, mut proofs: mpsc::Receiver<Proof>) {
     while let Some(Proof { node, read_at }) = proofs.recv().await {
         if let Err(error) = report_off(context, &node, read_at).await {
             tracing::debug!(

@@ -1,4 +1,4 @@
-//! A ClusterLabs fence agent, run as a program.
+//! Reads and switches the power by running a ClusterLabs fence agent.
 //!
 //! The agent gets no arguments and almost no environment. Its parameters, credentials included, are
 //! `key=value` lines on standard input.
@@ -18,8 +18,8 @@ use futures::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
 
-use self::table::{Known, Off, Transport};
-use super::{Credentials, Device, Problem, READ_TIMEOUT, State, within};
+use self::table::{KnownAgent, OffMeans, Transport};
+use super::{Credentials, Device, Problem, READ_TIMEOUT, State, with_timeout};
 
 /// The parameters that choose the device and the outlet, each with its older name.
 pub(super) const ADDRESS_PARAMETERS: [[&str; 2]; 2] = [["ip", "ipaddr"], ["plug", "port"]];
@@ -33,8 +33,9 @@ const CLOUD_SUFFIXES: [&str; 3] = ["_PROXY", "_CA_BUNDLE", "SSL_CERT_FILE"];
 /// A fence agent with the parameters for one machine's outlets on one device.
 pub struct Agent {
     program: PathBuf,
-    known: Option<Known>,
-    /// One for each outlet.
+    /// `None` for an agent that the table does not list.
+    known: Option<KnownAgent>,
+    /// The agent's standard input, one for each outlet.
     inputs: Vec<String>,
     environment: Vec<(String, String)>,
     /// What no message may contain.
@@ -62,7 +63,7 @@ impl Agent {
         credentials: &Credentials,
     ) -> Result<Self, Problem> {
         let known = table::lookup(program);
-        if known.is_some_and(|it| it.off == Off::Nothing) {
+        if known.is_some_and(|known| known.off == OffMeans::Nothing) {
             return Err(Problem::misconfigured(format!(
                 "{program} does not report a machine's power, so it cannot prove that it is off"
             )));
@@ -85,9 +86,9 @@ impl Agent {
                 return Err(Problem::misconfigured(message));
             }
         }
-        let all = parameters.iter().map(|(key, value)| (&**key, &**value));
-        let all: Vec<_> = all.chain(credentials.iter()).collect();
-        let transport = known.map(|it| it.transport);
+        let all_parameters = parameters.iter().map(|(key, value)| (&**key, &**value));
+        let all_parameters: Vec<_> = all_parameters.chain(credentials.iter()).collect();
+        let transport = known.map(|known| known.transport);
         let environment = match transport {
             Some(Transport::Cloud) | None => cloud_environment(),
             Some(_) => Vec::new(),
@@ -95,12 +96,13 @@ impl Agent {
         Ok(Self {
             program,
             known,
-            inputs: parameters::inputs(&all, transport)?,
-            secrets: secrets(&all, credentials, &environment),
+            inputs: parameters::inputs(&all_parameters, transport)?,
+            secrets: secrets(&all_parameters, credentials, &environment),
             environment,
         })
     }
 
+    /// Runs the agent once, for one outlet.
     async fn run(&self, action: &'static str, input: &str) -> Result<Run, Problem> {
         let failed = |error: io::Error| {
             Problem::misconfigured(format!("cannot run {}: {error}", self.program.display()))
@@ -116,9 +118,9 @@ impl Agent {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn();
-        let Running(child) = &mut Running(child.map_err(failed)?);
+        let KillOnDrop(child) = &mut KillOnDrop(child.map_err(failed)?);
         // Only the log has the device's own answer.
-        let verbosity = match self.known.map(|it| it.transport) {
+        let verbosity = match self.known.map(|known| known.transport) {
             Some(Transport::Ipmi | Transport::Snmp) => "verbose=1\nverbose_level=2\n",
             _ => "",
         };
@@ -128,7 +130,10 @@ impl Agent {
             // An agent that ends without reading its input says why in its log.
             let _ = stdin.write_all(input.as_bytes()).await;
         }
-        let streams = tokio::try_join!(text(child.stdout.take()), text(child.stderr.take()));
+        let streams = tokio::try_join!(
+            read_limited(child.stdout.take()),
+            read_limited(child.stderr.take())
+        );
         let (output, log) = streams.map_err(failed)?;
         Ok(Run {
             action,
@@ -167,7 +172,7 @@ impl Agent {
 
     /// Returns `wanted` if an outlet is in that state, and `otherwise` if none is. The outlets are
     /// read one by one, because many PDUs allow a single session.
-    async fn find(&self, wanted: State, otherwise: State) -> Result<State, Problem> {
+    async fn find_outlet_in(&self, wanted: State, otherwise: State) -> Result<State, Problem> {
         for input in &self.inputs {
             if self.read_outlet(input).await? == wanted {
                 return Ok(wanted);
@@ -177,38 +182,45 @@ impl Agent {
     }
 }
 
+/// Returns the variables that a cloud agent or an unknown one inherits.
 fn cloud_environment() -> Vec<(String, String)> {
     let variables = std::env::vars_os();
     let text =
         variables.filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
     let is_wanted = |(name, _): &(String, String)| {
         let name = name.to_ascii_uppercase();
-        CLOUD_PREFIXES.iter().any(|it| name.starts_with(it))
-            || CLOUD_SUFFIXES.iter().any(|it| name.ends_with(it))
+        CLOUD_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+            || CLOUD_SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
     };
     text.filter(is_wanted).collect()
 }
 
-/// Every value of the Secret, the SNMP community, the HTTP login, and credentials in variables.
+/// Returns the strings to redact: every value of the Secret, the SNMP community, the HTTP login, and
+/// credentials in variables.
 fn secrets(
-    all: &[(&str, &str)],
+    all_parameters: &[(&str, &str)],
     credentials: &Credentials,
     environment: &[(String, String)],
 ) -> Vec<String> {
-    let value = |keys: &[&str]| all.iter().rfind(|it| keys.contains(&it.0)).map(|it| it.1);
+    let value = |keys: &[&str]| {
+        all_parameters
+            .iter()
+            .rfind(|(key, _)| keys.contains(key))
+            .map(|(_, value)| *value)
+    };
     let login = value(&["username", "login"]).zip(value(&["password", "passwd"]));
     let login = login.map(|(user, password)| STANDARD.encode(format!("{user}:{password}")));
     let variables = environment
         .iter()
         .filter(|(name, value)| parameters::is_secret(name) || value.contains('@'));
-    let values = credentials.iter().map(|it| it.1);
+    let values = credentials.iter().map(|(_, value)| value);
     let values = values.chain(value(&["community"]));
-    let values = values.chain(variables.map(|it| &*it.1));
+    let values = values.chain(variables.map(|(_, value)| &**value));
     values.map(str::to_owned).chain(login).collect()
 }
 
 /// Reads a stream to its end. One that is too long is an error, because its rest might refute it.
-async fn text(stream: Option<impl AsyncRead + Unpin>) -> io::Result<String> {
+async fn read_limited(stream: Option<impl AsyncRead + Unpin>) -> io::Result<String> {
     let mut bytes = Vec::new();
     if let Some(stream) = stream {
         let mut limited = stream.take(OUTPUT_MAX as u64 + 1);
@@ -222,9 +234,9 @@ async fn text(stream: Option<impl AsyncRead + Unpin>) -> io::Result<String> {
 
 /// An agent's process. Dropping it early kills its helpers too, so that none of them sends a power
 /// command after the timeout.
-struct Running(Child);
+struct KillOnDrop(Child);
 
-impl Drop for Running {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
         #[cfg(unix)]
         {
@@ -240,17 +252,22 @@ impl Drop for Running {
 
 impl Device for Agent {
     fn read(&self) -> BoxFuture<'_, Result<State, Problem>> {
-        Box::pin(self.find(State::On, State::Off))
+        Box::pin(self.find_outlet_in(State::On, State::Off))
     }
 
     fn check(&self, _: bool) -> BoxFuture<'_, Result<State, Problem>> {
-        Box::pin(within(READ_TIMEOUT, self.find(State::Off, State::On)))
+        Box::pin(with_timeout(
+            READ_TIMEOUT,
+            self.find_outlet_in(State::Off, State::On),
+        ))
     }
 
     fn switch(&self, to: State) -> BoxFuture<'_, Result<(), Problem>> {
         Box::pin(async move {
             let action = if to == State::On { "on" } else { "off" };
-            let may_suspend = self.known.is_some_and(|it| it.off == Off::OrSuspended);
+            let may_suspend = self
+                .known
+                .is_some_and(|known| known.off == OffMeans::OrSuspended);
             for input in &self.inputs {
                 let run = self.run(action, input).await?;
                 if run.code != Some(0) {

@@ -1,4 +1,4 @@
-//! The cloud controller manager's taint on a stopped instance.
+//! Reads the taint that the cloud controller manager sets on a stopped instance.
 
 use k8s_openapi::api::core::v1::Node;
 use swimlet_policy::{Method, Risk};
@@ -24,11 +24,14 @@ const PROVIDERS: [(&str, Risk, &str, &str); 2] = [
 
 /// Fails if the taint of the node's provider is no proof, and the method does not accept that.
 pub(super) fn check_provider(method: &Method, node: &Node) -> Result<(), Problem> {
-    let id = node.spec.as_ref().and_then(|it| it.provider_id.as_deref());
-    for (prefix, risk, name, what) in PROVIDERS {
+    let id = node
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.provider_id.as_deref());
+    for (prefix, risk, name, behaviour) in PROVIDERS {
         if id.is_some_and(|id| id.starts_with(prefix)) && !method.accept_risks.contains(&risk) {
             let message =
-                format!("{what}, so its taint is no proof unless acceptRisks lists {name}");
+                format!("{behaviour}, so its taint is no proof unless acceptRisks lists {name}");
             return Err(Problem::new(name, message));
         }
     }

@@ -1,4 +1,4 @@
-//! Requests to one device's host and port. They reach no other, whatever the device answers.
+//! Sends requests to one device's host and port, and to no other, whatever the device answers.
 //!
 //! No message quotes a path, a header or an answer, because each may contain a credential.
 
@@ -28,10 +28,12 @@ pub(super) struct Url {
 impl Url {
     pub(super) fn parse(text: &str) -> Option<Self> {
         let url = text.parse::<Uri>().ok()?;
-        let authority = url.authority().filter(|it| !it.as_str().contains('@'))?;
+        let authority = url
+            .authority()
+            .filter(|authority| !authority.as_str().contains('@'))?;
         let scheme = url
             .scheme_str()
-            .filter(|it| ["http", "https"].contains(it))?;
+            .filter(|scheme| ["http", "https"].contains(scheme))?;
         Some(Self {
             is_https: scheme == "https",
             authority: authority.clone(),
@@ -62,9 +64,9 @@ impl Url {
 
 /// What messages call a kind of device, such as "the BMC".
 #[derive(Clone, Copy)]
-pub(super) struct Peer(pub(super) &'static str);
+pub(super) struct DeviceKind(pub(super) &'static str);
 
-impl Peer {
+impl DeviceKind {
     pub(super) fn bad_answer(self, what: &str) -> Problem {
         Problem::new(BAD_ANSWER, format!("{} answered with {what}", self.0))
     }
@@ -104,17 +106,22 @@ impl Peer {
     }
 }
 
+/// One device's URL, and the certificates that the fencer trusts for it.
 pub(super) struct Endpoint {
     pub(super) url: Url,
-    peer: Peer,
+    kind: DeviceKind,
     /// `None` for http.
     tls: Option<TlsConnector>,
 }
 
 impl Endpoint {
-    /// A Secret with `ca.crt` serves only hosts that it certifies. Otherwise a policy could send a
+    /// A Secret with `ca.crt` is used only for hosts that it certifies. Otherwise a policy could send a
     /// BMC's password to any address.
-    pub(super) fn new(url: Url, peer: Peer, credentials: &Credentials) -> Result<Self, Problem> {
+    pub(super) fn new(
+        url: Url,
+        kind: DeviceKind,
+        credentials: &Credentials,
+    ) -> Result<Self, Problem> {
         let tls = match (url.is_https, credentials.require("ca.crt")) {
             (true, bundle) => Some(
                 tls::connector(bundle?)
@@ -126,7 +133,7 @@ impl Endpoint {
             }
             (false, Err(_)) => None,
         };
-        Ok(Self { url, peer, tls })
+        Ok(Self { url, kind, tls })
     }
 
     /// Sends one request, and follows no redirect.
@@ -152,7 +159,7 @@ impl Endpoint {
             request = request.header(CONTENT_LENGTH, body.len());
         }
         let request = request.body(Full::new(body));
-        let request = request.map_err(|_| self.peer.bad_answer("an invalid link"))?;
+        let request = request.map_err(|_| self.kind.bad_answer("an invalid link"))?;
         let (host, port) = self.url.host_and_port();
         let name = ServerName::try_from(host.clone());
         let name = name.map_err(|_| Problem::misconfigured("the url has an invalid host"))?;
@@ -170,7 +177,7 @@ impl Endpoint {
     }
 
     fn no_answer(&self, error: &dyn std::error::Error) -> Problem {
-        Problem::new("NoAnswer", format!("cannot reach {}: {error}", self.peer.0))
+        Problem::new("NoAnswer", format!("cannot reach {}: {error}", self.kind.0))
     }
 }
 

@@ -1,4 +1,4 @@
-//! A device whose JSON API the policy describes, such as a smart plug.
+//! Reads and switches a device whose JSON API the policy describes, such as a smart plug.
 
 mod digest;
 
@@ -14,10 +14,10 @@ use swimlet_policy::{self as policy, HttpAuthentication, HttpMethod, HttpTarget,
 
 use self::digest::Digest;
 pub(super) use self::digest::Nonce;
-use super::endpoint::{self, Endpoint, Peer, Url};
-use super::{Credentials, Device, Problem, READ_TIMEOUT, State, within};
+use super::endpoint::{self, DeviceKind, Endpoint, Url};
+use super::{Credentials, Device, Problem, READ_TIMEOUT, State, with_timeout};
 
-const DEVICE: Peer = Peer("the device");
+const DEVICE: DeviceKind = DeviceKind("the device");
 /// The smallest load that may be a running machine. Meters show tenths of a watt without any load.
 const LOAD_MIN_WATTS: f64 = 1.0;
 
@@ -102,7 +102,11 @@ impl<'a> Http<'a> {
             return Err(Problem::misconfigured("a path needs percent-encoding"));
         }
         match &self.login {
-            Login::Header(it) => self.endpoint.send(method, &path, it.as_ref(), body).await,
+            Login::Header(header) => {
+                self.endpoint
+                    .send(method, &path, header.as_ref(), body)
+                    .await
+            }
             Login::Digest(digest) => digest.send(&self.endpoint, method, &path, body).await,
         }
     }
@@ -115,11 +119,11 @@ impl<'a> Http<'a> {
     async fn status(&self) -> Result<(State, Value), Problem> {
         let status = &self.settings.status;
         let answer = self.get(&status.path).await?;
-        if !has(&answer, &status.identity_field, self.identity)? {
+        if !field_equals(&answer, &status.identity_field, self.identity)? {
             let message = format!("the device does not have the identity {}", self.identity);
             return Err(Problem::new("IdentityMismatch", message));
         }
-        let is_off = has(&answer, &status.power_field, &status.off_value)?;
+        let is_off = field_equals(&answer, &status.power_field, &status.off_value)?;
         Ok((if is_off { State::Off } else { State::On }, answer))
     }
 
@@ -134,7 +138,8 @@ impl<'a> Http<'a> {
         Ok(watts.abs() >= LOAD_MIN_WATTS)
     }
 
-    /// Fails if an off would be no proof. Requests each path once, because plugs are slow.
+    /// Checks the meter and `requiredSettings`, without which a reading of `Off` is no proof. Requests
+    /// each path once, because plugs are slow.
     async fn check_settings(&self, status: Value) -> Result<(), Problem> {
         self.has_load(&status)?;
         let mut answers = BTreeMap::from([(&self.settings.status.path, status)]);
@@ -144,7 +149,7 @@ impl<'a> Http<'a> {
                 Some(answer) => answer,
                 None => self.get(path).await?,
             };
-            if !has(&answer, field, value)? {
+            if !field_equals(&answer, field, value)? {
                 let message = format!("the device's setting {field} must be {value}");
                 return Err(Problem::new("UnsafeSetting", message));
             }
@@ -155,7 +160,7 @@ impl<'a> Http<'a> {
 }
 
 /// Returns whether the field has the value. Fails unless it is a string, a number or a boolean.
-fn has(answer: &Value, field: &str, value: &str) -> Result<bool, Problem> {
+fn field_equals(answer: &Value, field: &str, value: &str) -> Result<bool, Problem> {
     match answer.pointer(field) {
         Some(Value::String(text)) => Ok(text == value),
         Some(Value::Bool(flag)) => Ok(value.parse() == Ok(*flag)),
@@ -181,7 +186,7 @@ impl Device for Http<'_> {
     }
 
     fn check(&self, _switches: bool) -> BoxFuture<'_, Result<State, Problem>> {
-        Box::pin(within(READ_TIMEOUT, async {
+        Box::pin(with_timeout(READ_TIMEOUT, async {
             let (state, answer) = self.status().await?;
             if state == State::Off && self.has_load(&answer) == Ok(true) {
                 let message = "the device reports off, but measures a load; replace it";
@@ -210,7 +215,8 @@ impl Device for Http<'_> {
                 HttpMethod::Patch => Method::PATCH,
             };
             let (_, answer) = self.status().await?;
-            // Its off would be no proof, so the machine would stay off with its pods.
+            // With a wrong setting, `Off` would be no proof: the machine would be off, and its pods
+            // would never be released.
             if to == State::Off {
                 self.check_settings(answer).await?;
             }

@@ -1,4 +1,5 @@
-//! What the fencer remembers about devices, so that it logs in no more often than it must.
+//! Pauses logins after a rejection, so that a device does not lock the account. It also caches
+//! Redfish links and Digest nonces, so that the fencer logs in no more often than it must.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -16,20 +17,20 @@ use crate::lock;
 const PAUSE_AFTER_REJECTION: Duration = Duration::from_secs(600);
 /// Shorter, because the device may only have been unreachable, and a fence may be waiting.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(120);
-/// Longer than the interval of the periodic check.
+/// How long an unused cache entry is kept. It is longer than the interval of the periodic check.
 const UNUSED_MAX: Duration = Duration::from_secs(3600);
 
 /// Each map has one entry for each device and version of its Secret, until that entry expires.
 #[derive(Default)]
 pub(crate) struct Logins {
     paused: Mutex<HashMap<String, (Instant, Problem)>>,
-    pub(super) links: Recent<Links>,
-    pub(super) nonces: Recent<Option<Nonce>>,
+    pub(super) links: DeviceCache<Links>,
+    pub(super) nonces: DeviceCache<Option<Nonce>>,
 }
 
 impl Logins {
     /// Fails with the account's latest problem while its logins are paused.
-    pub(super) fn permit(&self, account: &str) -> Result<(), Problem> {
+    pub(super) fn check_not_paused(&self, account: &str) -> Result<(), Problem> {
         let mut paused = lock(&self.paused);
         let now = Instant::now();
         paused.retain(|_, (until, _)| *until > now);
@@ -37,8 +38,8 @@ impl Logins {
         pause.map_or(Ok(()), |(_, problem)| Err(problem.clone()))
     }
 
-    /// Pauses the account's logins if the problem is a failed one. Returns the problem to report.
-    pub(super) fn failed(&self, account: String, mut problem: Problem) -> Problem {
+    /// Pauses the account's logins if the problem is a failed login. Returns the problem to report.
+    pub(super) fn record_failure(&self, account: String, mut problem: Problem) -> Problem {
         let pause = match problem.reason {
             UNAUTHORIZED => PAUSE_AFTER_REJECTION,
             LOGIN_FAILED => PAUSE_AFTER_FAILURE,
@@ -54,16 +55,18 @@ impl Logins {
 
 /// What earlier requests have found, by device.
 #[derive(Default)]
-pub(super) struct Recent<T>(Mutex<HashMap<String, (Instant, Shared<T>)>>);
+pub(super) struct DeviceCache<T>(Mutex<HashMap<String, (Instant, Shared<T>)>>);
 
 type Shared<T> = Arc<Mutex<T>>;
 
-impl<T: Default> Recent<T> {
-    pub(super) fn of(&self, device: String) -> Shared<T> {
-        let (mut all, now) = (lock(&self.0), Instant::now());
-        all.retain(|_, (used, _)| now - *used < UNUSED_MAX);
-        let (used, found) = all.entry(device).or_insert_with(|| (now, Arc::default()));
-        *used = now;
-        found.clone()
+impl<T: Default> DeviceCache<T> {
+    pub(super) fn get_or_default(&self, device: String) -> Shared<T> {
+        let (mut entries, now) = (lock(&self.0), Instant::now());
+        entries.retain(|_, (last_used, _)| now - *last_used < UNUSED_MAX);
+        let (last_used, value) = entries
+            .entry(device)
+            .or_insert_with(|| (now, Arc::default()));
+        *last_used = now;
+        value.clone()
     }
 }

@@ -1,4 +1,4 @@
-//! The devices that a method has for one node, used as one.
+//! Builds the devices that a policy's method lists for one node, and reads or switches them together.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,10 +14,10 @@ use swimlet_policy::{
 };
 
 use super::agent::ADDRESS_PARAMETERS;
-use super::agent::table::{self, Off};
+use super::agent::table::{self, OffMeans};
 use super::{
     Agent, Credentials, Device, Http, Identity, Problem, Proxmox, READ_TIMEOUT, Reading, Redfish,
-    State, cloud, within,
+    State, cloud, with_timeout,
 };
 use crate::cache::CachedNode;
 use crate::{CALL_TIMEOUT, Context};
@@ -63,10 +63,10 @@ pub(crate) fn evidence(method: &Method) -> Evidence {
         return Evidence::Machine;
     };
     match table::lookup(&agent.program).map(|known| known.off) {
-        Some(Off::Machine | Off::Nothing) => Evidence::Machine,
+        Some(OffMeans::Machine | OffMeans::Nothing) => Evidence::Machine,
         // An unknown agent may switch outlets.
-        Some(Off::Outlet) | None => Evidence::Feeds,
-        Some(Off::OrSuspended) => Evidence::OffOrSuspended {
+        Some(OffMeans::Outlet) | None => Evidence::Feeds,
+        Some(OffMeans::OrSuspended) => Evidence::OffOrSuspended {
             accepted: method.accept_risks.contains(&Risk::Suspended),
         },
     }
@@ -127,7 +127,7 @@ pub(crate) async fn check(
     node: &Node,
 ) -> Result<State, Problem> {
     let results = request_all(context, method, node, Request::Check).await;
-    combine(results, State::Off).map(|it| it.state)
+    combine(results, State::Off).map(|reading| reading.state)
 }
 
 /// Switches every device, even if one fails.
@@ -143,7 +143,11 @@ pub(crate) async fn switch(
 
 /// Returns `dominant` if one device reports it, or else the first problem, or else the other state.
 fn combine(results: Vec<Result<Reading, Problem>>, dominant: State) -> Result<Reading, Problem> {
-    if let Some(reading) = results.iter().flatten().find(|it| it.state == dominant) {
+    if let Some(reading) = results
+        .iter()
+        .flatten()
+        .find(|reading| reading.state == dominant)
+    {
         return Ok(*reading);
     }
     let merged = results.into_iter().reduce(|first, next| first.and(next));
@@ -156,53 +160,54 @@ fn no_target() -> Problem {
 
 /// Returns the node's devices, each with the name of its Secret.
 fn targets<'a>(method: &'a Method, node: &str) -> Vec<(Target<'a>, Option<&'a String>)> {
-    let mut found = Vec::new();
+    let mut targets = Vec::new();
     if let Some(redfish) = &method.redfish
-        && let Some(target) = redfish.targets.iter().find(|it| it.node == node)
+        && let Some(target) = redfish.targets.iter().find(|target| target.node == node)
     {
         let secret = target.secret_name.as_ref().unwrap_or(&redfish.secret_name);
-        found.push((Target::Bmc(target), Some(secret)));
+        targets.push((Target::Bmc(target), Some(secret)));
     }
     if let Some(proxmox) = &method.proxmox
-        && let Some(target) = proxmox.targets.iter().find(|it| it.node == node)
+        && let Some(target) = proxmox.targets.iter().find(|target| target.node == node)
     {
-        found.push((
+        targets.push((
             Target::Vm(&proxmox.urls, target),
             Some(&proxmox.secret_name),
         ));
     }
     if let Some(http) = &method.http
-        && let Some(target) = http.targets.iter().find(|it| it.node == node)
+        && let Some(target) = http.targets.iter().find(|target| target.node == node)
     {
         let secret = target.secret_name.as_ref().or(http.secret_name.as_ref());
-        found.push((Target::Http(http, target), secret));
+        targets.push((Target::Http(http, target), secret));
     }
     if let Some(agent) = &method.fence_agent
-        && let Some(target) = agent.targets.iter().find(|it| it.node == node)
+        && let Some(target) = agent.targets.iter().find(|target| target.node == node)
     {
         let secret = target.secret_name.as_ref().or(agent.secret_name.as_ref());
         let first = overlay(&agent.parameters, &target.parameters);
-        found.push((Target::Agent(&agent.program, first.clone()), secret));
+        targets.push((Target::Agent(&agent.program, first.clone()), secret));
         for device in &target.additional_devices {
             let target = Target::Agent(&agent.program, overlay(&first, &device.parameters));
-            found.push((target, device.secret_name.as_ref().or(secret)));
+            targets.push((target, device.secret_name.as_ref().or(secret)));
         }
     }
-    found
+    targets
 }
 
-/// An override must hold under either name of a parameter, or two devices could be the same one.
+/// Merges two sets of an agent's parameters. An override replaces a parameter under either of its
+/// names, or two devices could be the same one.
 fn overlay(
     base: &BTreeMap<String, String>,
-    over: &BTreeMap<String, String>,
+    overrides: &BTreeMap<String, String>,
 ) -> BTreeMap<String, String> {
     let mut merged = base.clone();
     for names in ADDRESS_PARAMETERS {
-        if names.iter().any(|name| over.contains_key(*name)) {
+        if names.iter().any(|name| overrides.contains_key(*name)) {
             merged.retain(|key, _| !names.contains(&&**key));
         }
     }
-    merged.extend(over.clone());
+    merged.extend(overrides.clone());
     merged
 }
 
@@ -213,7 +218,7 @@ async fn request_all(
     node: &Node,
     request: Request,
 ) -> Vec<Result<Reading, Problem>> {
-    let limit = match request {
+    let timeout = match request {
         Request::Read => READ_TIMEOUT,
         Request::Check => CHECK_TIMEOUT,
         Request::Switch(_) => Duration::from_secs(method.timeout_seconds.into()),
@@ -224,7 +229,7 @@ async fn request_all(
     for (index, (target, secret)) in targets.into_iter().enumerate() {
         requests.push(async move {
             let sent = send(context, method, node, (target, secret), request);
-            within(limit, sent).await.map_err(|mut problem| {
+            with_timeout(timeout, sent).await.map_err(|mut problem| {
                 if count > 1 {
                     problem.message = format!("device {}: {problem}", index + 1);
                 }
@@ -238,6 +243,7 @@ async fn request_all(
     join_all(requests).await
 }
 
+/// Builds one device from its target and Secret, and sends the request unless its logins are paused.
 async fn send(
     context: &Context,
     method: &Method,
@@ -253,7 +259,12 @@ async fn send(
             if method.accept_risks.contains(&Risk::ChassisOn) {
                 bmc.ignore_chassis();
             }
-            bmc.share_links(context.logins.links.of(format!("{} {version}", target.url)));
+            bmc.share_links(
+                context
+                    .logins
+                    .links
+                    .get_or_default(format!("{} {version}", target.url)),
+            );
             let address = bmc.address().to_owned();
             (Box::new(bmc), address)
         }
@@ -266,7 +277,12 @@ async fn send(
         Target::Http(settings, target) => {
             let mut device = Http::new(settings, target, &method.accept_risks, &credentials)?;
             let address = format!("{} {:?}", device.address(), settings.authentication);
-            device.share_nonce(context.logins.nonces.of(format!("{address} {version}")));
+            device.share_nonce(
+                context
+                    .logins
+                    .nonces
+                    .get_or_default(format!("{address} {version}")),
+            );
             (Box::new(device), address)
         }
         Target::Agent(program, mut parameters) => {
@@ -281,13 +297,13 @@ async fn send(
         }
     };
     let account = format!("{address} {version}");
-    context.logins.permit(&account)?;
+    context.logins.check_not_paused(&account)?;
     let result = match request {
         Request::Read => device.read_with_uptime().await,
         Request::Check => device.check(can_switch(method)).await.map(Reading::from),
         Request::Switch(to) => device.switch(to).await.map(|()| to.into()),
     };
-    result.map_err(|problem| context.logins.failed(account, problem))
+    result.map_err(|problem| context.logins.record_failure(account, problem))
 }
 
 /// Returns the Secret's data, and a text that changes whenever the Secret does.
@@ -324,12 +340,14 @@ fn identity(context: &Context, target: &RedfishTarget, node: &Node) -> Result<Id
 /// Returns the UUID that the node's firmware reports, if it identifies the machine. Some boards
 /// and cloned virtual machines share one. Then the target's `fields` must identify it.
 fn system_uuid(context: &Context, node: &Node, fields: &str) -> Result<String, Problem> {
-    fn of(node: &Node) -> Option<&String> {
+    fn uuid_of(node: &Node) -> Option<&String> {
         Some(&node.status.as_ref()?.node_info.as_ref()?.system_uuid)
     }
-    let shares =
-        |other: &CachedNode| other.metadata.name != node.metadata.name && of(other) == of(node);
-    let uuid = of(node).filter(|uuid| !uuid.is_empty() && context.nodes.find(shares).is_none());
+    let has_same_uuid = |other: &CachedNode| {
+        other.metadata.name != node.metadata.name && uuid_of(other) == uuid_of(node)
+    };
+    let uuid = uuid_of(node)
+        .filter(|uuid| !uuid.is_empty() && context.nodes.find(has_same_uuid).is_none());
     uuid.cloned().ok_or_else(|| {
         Problem::misconfigured(format!(
             "the Node has no unique systemUUID; set {fields} in the target"
@@ -372,7 +390,7 @@ mod tests {
         let secret = |node| {
             targets(&method, node)
                 .pop()
-                .and_then(|it| it.1)
+                .and_then(|(_, secret)| secret)
                 .map(String::as_str)
         };
         assert_eq!(
@@ -386,7 +404,7 @@ mod tests {
         let method = |program| agent(program, &json!({"node": "n", "parameters": {}}));
         let reason = |method: &Method, provider: &str| {
             let node = from_value(json!({"spec": {"providerID": provider}})).unwrap();
-            warning(method, [&node].into_iter()).map(|it| it.reason)
+            warning(method, [&node].into_iter()).map(|warning| warning.reason)
         };
         let cloud: Method = from_value(json!({"name": "m", "type": "CloudShutdownTaint"})).unwrap();
         assert_eq!(reason(&method("fence_new"), "").unwrap(), "UnknownAgent");

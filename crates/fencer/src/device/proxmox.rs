@@ -1,4 +1,4 @@
-//! A virtual machine, through the Proxmox VE API.
+//! Reads and switches a virtual machine through the Proxmox VE API.
 //!
 //! The cluster's listing only locates the machine: its `status` comes from statistics that the hosts
 //! broadcast every 10 s. The power state comes from the host that owns the machine, which looks for
@@ -13,10 +13,10 @@ use futures::future::{BoxFuture, join_all, select_ok};
 use http::{HeaderValue, Method, StatusCode};
 use serde_json::Value;
 
-use super::endpoint::{self, Endpoint, Peer, Url};
-use super::{Credentials, Device, Problem, READ_TIMEOUT, Reading, State, uuid, within};
+use super::endpoint::{self, DeviceKind, Endpoint, Url};
+use super::{Credentials, Device, Problem, READ_TIMEOUT, Reading, State, uuid, with_timeout};
 
-const PROXMOX: Peer = Peer("Proxmox VE");
+const PROXMOX: DeviceKind = DeviceKind("Proxmox VE");
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// One QEMU virtual machine. Every reading and every command first locates and identifies it.
@@ -73,35 +73,39 @@ impl Proxmox {
         })
     }
 
-    /// Asks all hosts at once, so that a dead one costs no time.
+    /// Returns the first host that has quorum. Queries all at once, so that a dead one costs no time.
     async fn quorate_api(&self) -> Result<&Api, Problem> {
         let checks = Vec::from_iter(self.apis.iter().map(Api::with_quorum));
         Ok(select_ok(checks).await?.0)
     }
 
-    async fn find(&self, api: &Api) -> Result<Machine, Problem> {
+    /// Locates the machine, and checks its UUID.
+    async fn locate(&self, api: &Api) -> Result<Machine, Problem> {
         let vmid = self.vmid;
         let listing = api.get("/cluster/resources?type=vm").await?;
-        let Some(entry) = items(&listing)?.find(|it| it["type"] == "qemu" && it["vmid"] == vmid)
+        let Some(entry) =
+            items(&listing)?.find(|entry| entry["type"] == "qemu" && entry["vmid"] == vmid)
         else {
             let message = format!("Proxmox VE lists no VM {vmid}, or the token lacks VM.Audit");
             return Err(Problem::new("NotFound", message));
         };
-        let host = word(&entry["node"], "-");
+        let host = safe_word(&entry["node"], "-");
         let host = host.ok_or_else(|| PROXMOX.bad_answer("an invalid host name"))?;
         let host = format!("/nodes/{host}");
         let path = format!("{host}/qemu/{vmid}");
         // Without `current`, the answer includes changes that take effect at the next start.
         let config = api.get(&format!("{path}/config?current=1")).await?;
         let mut smbios = config["smbios1"].as_str().unwrap_or_default().split(',');
-        let found = smbios.find_map(|it| it.strip_prefix("uuid=").and_then(uuid::parse));
+        let found = smbios.find_map(|field| field.strip_prefix("uuid=").and_then(uuid::parse));
         let found = found.ok_or_else(|| PROXMOX.bad_answer("a VM without a UUID in smbios1"))?;
         uuid::check(&format!("the UUID of VM {vmid}"), found, self.uuid)?;
         Ok(Machine { host, path, config })
     }
 
+    /// Reads the power state. `Off` needs a machine that is stopped, cannot resume, and did not change
+    /// during the reading.
     async fn state(&self, api: &Api) -> Result<Reading, Problem> {
-        let machine = self.find(api).await?;
+        let machine = self.locate(api).await?;
         let status = api.get(&format!("{}/status/current", machine.path)).await?;
         match status["status"].as_str() {
             // A backup starts QEMU for a stopped machine without booting it, and ends it afterwards.
@@ -118,10 +122,10 @@ impl Proxmox {
             Some("stopped") => {}
             _ => return Err(PROXMOX.bad_answer("an unknown status")),
         }
-        check_at_rest(&machine.config)?;
-        check_at_rest(&status)?;
+        check_cannot_resume(&machine.config)?;
+        check_cannot_resume(&status)?;
         // The machine may have migrated, hibernated or been replaced between the requests.
-        if self.find(api.with_quorum().await?).await? != machine {
+        if self.locate(api.with_quorum().await?).await? != machine {
             let message = "the VM moved or changed during the reading";
             return Err(Problem::new("Changed", message));
         }
@@ -132,7 +136,7 @@ impl Proxmox {
 /// Fails if the machine may continue without booting. A hibernated one is `stopped`, and keeps its
 /// `vmstate` even after `qm unlock`. A migration or a rollback resumes one under its lock. A token
 /// cannot switch a locked machine either.
-fn check_at_rest(machine: &Value) -> Result<(), Problem> {
+fn check_cannot_resume(machine: &Value) -> Result<(), Problem> {
     let lock = &machine["lock"];
     if !machine["vmstate"].is_null() || lock == "suspended" {
         let message = "the VM is hibernated, and would resume its pods; delete its saved state";
@@ -141,7 +145,7 @@ fn check_at_rest(machine: &Value) -> Result<(), Problem> {
     if lock.is_null() {
         return Ok(());
     }
-    let lock = word(lock, "-").unwrap_or("unknown");
+    let lock = safe_word(lock, "-").unwrap_or("unknown");
     Err(Problem::new("Locked", format!("the VM is locked ({lock})")))
 }
 
@@ -151,8 +155,9 @@ fn items(list: &Value) -> Result<std::slice::Iter<'_, Value>, Problem> {
 }
 
 /// Returns a string of letters, digits and `punctuation`, which is safe in a path and in a message.
-fn word<'a>(value: &'a Value, punctuation: &str) -> Option<&'a str> {
-    let is_allowed = |it: char| it.is_ascii_alphanumeric() || punctuation.contains(it);
+fn safe_word<'a>(value: &'a Value, punctuation: &str) -> Option<&'a str> {
+    let is_allowed =
+        |character: char| character.is_ascii_alphanumeric() || punctuation.contains(character);
     let text = value.as_str()?;
     ((1..=256).contains(&text.len()) && text.chars().all(is_allowed)).then_some(text)
 }
@@ -193,7 +198,7 @@ impl Api {
     fn with_quorum(&self) -> BoxFuture<'_, Result<&Self, Problem>> {
         Box::pin(async move {
             let status = self.get("/cluster/status").await?;
-            let has_quorum = match items(&status)?.find(|it| it["type"] == "cluster") {
+            let has_quorum = match items(&status)?.find(|entry| entry["type"] == "cluster") {
                 Some(cluster) => cluster["quorate"] == 1,
                 // A member whose corosync has not started looks like a single host.
                 None => items(&self.get("/cluster/config/nodes").await?)?.len() == 0,
@@ -207,7 +212,7 @@ impl Api {
     async fn command(&self, machine: &Machine, command: &str) -> Result<(), Problem> {
         let (host, path) = (&machine.host, format!("{}/status/{command}", machine.path));
         let upid = self.request(Method::POST, &path, "{}").await?;
-        let upid = word(&upid, ":@!._-").filter(|it| it.starts_with("UPID:"));
+        let upid = safe_word(&upid, ":@!._-").filter(|upid| upid.starts_with("UPID:"));
         let upid = upid.ok_or_else(|| PROXMOX.bad_answer("an invalid task ID"))?;
         loop {
             let task = self.get(&format!("{host}/tasks/{upid}/status")).await?;
@@ -234,15 +239,17 @@ impl Device for Proxmox {
 
     fn check(&self, switches: bool) -> BoxFuture<'_, Result<State, Problem>> {
         Box::pin(async move {
-            if within(READ_TIMEOUT, self.read()).await? == State::Off {
+            if with_timeout(READ_TIMEOUT, self.read()).await? == State::Off {
                 return Ok(State::Off);
             }
             let checks = self.apis.iter().map(Api::with_quorum);
-            let checks = Vec::from_iter(checks.map(|check| within(READ_TIMEOUT, check)));
+            let checks = Vec::from_iter(checks.map(|check| with_timeout(READ_TIMEOUT, check)));
             for (api, result) in self.apis.iter().zip(join_all(checks).await) {
                 let address = api.endpoint.url.address();
                 // One host's rejection must not pause the logins at the others.
-                result.map_err(|it| Problem::new("HostUnusable", format!("{address}: {it}")))?;
+                result.map_err(|problem| {
+                    Problem::new("HostUnusable", format!("{address}: {problem}"))
+                })?;
             }
             if switches {
                 let path = format!("/vms/{}", self.vmid);
@@ -259,8 +266,8 @@ impl Device for Proxmox {
     fn switch(&self, to: State) -> BoxFuture<'_, Result<(), Problem>> {
         Box::pin(async move {
             let api = self.quorate_api().await?;
-            let machine = self.find(api).await?;
-            check_at_rest(&machine.config)?;
+            let machine = self.locate(api).await?;
+            check_cannot_resume(&machine.config)?;
             if to == State::On {
                 return api.command(&machine, "start").await;
             }

@@ -1,4 +1,4 @@
-//! A machine's BMC, through the DMTF Redfish API.
+//! Reads and switches a machine through its BMC, with the DMTF Redfish API.
 
 mod account;
 mod client;
@@ -11,14 +11,14 @@ use serde_json::{Value, json};
 use self::client::{Client, bad_answer, link};
 use super::endpoint::BAD_ANSWER;
 use super::{
-    CHASSIS_ON, Credentials, Device, Problem, READ_TIMEOUT, State, UNAUTHORIZED, uuid, within,
+    CHASSIS_ON, Credentials, Device, Problem, READ_TIMEOUT, State, UNAUTHORIZED, uuid, with_timeout,
 };
 use crate::lock;
 
 const SERVICE_ROOT: &str = "/redfish/v1/";
 /// The types of chassis that contain more than one machine, and stay on when it is off.
 const SHARED_CHASSIS: [&str; 6] = ["Enclosure", "Pod", "Rack", "RackGroup", "Row", "Zone"];
-/// The chassis that are read. A system links to its own, and perhaps to what contains that.
+/// How many chassis are read. A system links to its own, and perhaps to what contains that.
 const CHASSIS_MAX: usize = 4;
 
 /// What a system must report to be the node's machine.
@@ -33,12 +33,13 @@ pub enum Identity {
     Both(String, String),
 }
 
-/// What earlier requests have found. A slow BMC cannot answer all of them within one reading.
+/// The paths that earlier requests have found. A slow BMC cannot answer all those requests within one
+/// reading.
 #[derive(Default)]
 pub(crate) struct Links {
     systems: Option<String>,
     system: Option<String>,
-    account: account::Progress,
+    account: account::Search,
 }
 
 /// One system of a BMC. Every reading and every command first checks the system's identity.
@@ -77,14 +78,15 @@ impl Redfish {
         };
         if serial_number
             .as_ref()
-            .is_some_and(|it| it.trim().is_empty())
+            .is_some_and(|serial_number| serial_number.trim().is_empty())
         {
             return Err(Problem::misconfigured("the serialNumber is blank"));
         }
         let (client, path) = Client::new(url, credentials)?;
         Ok(Self {
             client,
-            system: Some(path).filter(|it| !matches!(it.trim_end_matches('/'), "" | "/redfish/v1")),
+            system: Some(path)
+                .filter(|path| !matches!(path.trim_end_matches('/'), "" | "/redfish/v1")),
             uuid: uuid.as_deref().map(uuid::expected).transpose()?,
             serial_number,
             reads_chassis: true,
@@ -92,7 +94,7 @@ impl Redfish {
         })
     }
 
-    /// Believes the system's `Off`, whatever its chassis reports.
+    /// Trusts the system's `Off`, whatever its chassis reports.
     pub fn ignore_chassis(&mut self) {
         self.reads_chassis = false;
     }
@@ -132,16 +134,16 @@ impl Redfish {
 
     /// Reads the system, and checks that it is the expected machine.
     async fn system(&self) -> Result<Value, Problem> {
-        let found = async { self.client.get_with_path(&self.system_path().await?).await };
-        let found = found.await;
+        let result = async { self.client.get_with_path(&self.system_path().await?).await };
+        let result = result.await;
         let mut links = lock(&self.links);
-        match &found {
+        match &result {
             Ok((_, path)) => links.system = Some(path.clone()),
             // New firmware may have moved the system.
             Err(problem) if problem.reason == BAD_ANSWER => *links = Links::default(),
             Err(_) => {}
         }
-        let (system, _) = found?;
+        let (system, _) = result?;
         self.identify(&system).map(|()| system)
     }
 
@@ -167,11 +169,11 @@ impl Redfish {
 
     /// Returns whether the system's own chassis reports a power state other than `Off`.
     async fn chassis_has_power(&self, system: &Value) -> Result<bool, Problem> {
-        let all = system["Links"]["Chassis"].as_array();
-        let all = all
+        let chassis_links = system["Links"]["Chassis"].as_array();
+        let chassis_links = chassis_links
             .filter(|_| self.reads_chassis)
             .map_or(&[][..], Vec::as_slice);
-        for entry in all.iter().take(CHASSIS_MAX) {
+        for entry in chassis_links.iter().take(CHASSIS_MAX) {
             let chassis = self.client.get(link(&entry["@odata.id"])?).await;
             // The account has just read the system, so a refusal is no rejected login.
             let chassis = chassis.map_err(|problem| {
@@ -179,18 +181,22 @@ impl Redfish {
                     UNAUTHORIZED => "ChassisForbidden",
                     other => other,
                 };
-                let way_out = "see the method's acceptRisks";
+                let advice = "see the method's acceptRisks";
                 Problem::new(
                     reason,
-                    format!("cannot read the chassis: {problem}; {way_out}"),
+                    format!("cannot read the chassis: {problem}; {advice}"),
                 )
             })?;
             let systems = chassis["Links"]["ComputerSystems"].as_array();
             let is_shared = systems.is_some_and(|systems| systems.len() > 1)
                 || SHARED_CHASSIS
                     .iter()
-                    .any(|it| chassis["ChassisType"] == *it);
-            if !is_shared && chassis["PowerState"].as_str().is_some_and(|it| it != "Off") {
+                    .any(|shared_type| chassis["ChassisType"] == *shared_type);
+            if !is_shared
+                && chassis["PowerState"]
+                    .as_str()
+                    .is_some_and(|state| state != "Off")
+            {
                 return Ok(true);
             }
         }
@@ -227,13 +233,13 @@ impl Device for Redfish {
 
     fn check(&self, switches: bool) -> BoxFuture<'_, Result<State, Problem>> {
         Box::pin(async move {
-            within(READ_TIMEOUT, self.system_path()).await?;
+            with_timeout(READ_TIMEOUT, self.system_path()).await?;
             // These are the requests of a fence that finds the system off.
             let reading = async {
                 let system = self.system().await?;
                 self.chassis_has_power(&system).await.map(|_| system)
             };
-            let system = within(READ_TIMEOUT, reading).await?;
+            let system = with_timeout(READ_TIMEOUT, reading).await?;
             let state = state(&system)?;
             if switches && state == State::On {
                 account::check(&self.client, reset_action(&system), &self.links).await?;

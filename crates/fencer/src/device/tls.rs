@@ -30,7 +30,10 @@ struct Verifier {
 pub(super) fn connector(bundle: &str) -> Option<TlsConnector> {
     let bundle = CertificateDer::pem_slice_iter(bundle.as_bytes());
     let bundle: Vec<_> = bundle.collect::<Result<_, _>>().ok()?;
-    if !bundle.iter().any(|it| public_key(it).is_ok()) {
+    if !bundle
+        .iter()
+        .any(|certificate| public_key(certificate).is_ok())
+    {
         return None;
     }
     let mut roots = RootCertStore::empty();
@@ -51,10 +54,12 @@ pub(super) fn connector(bundle: &str) -> Option<TlsConnector> {
     Some(Arc::new(config).into())
 }
 
-/// Explains a failed handshake, with the way out.
+/// Explains a failed handshake, and how to fix it.
 pub(super) fn problem(error: &std::io::Error) -> Problem {
-    let cause = error.get_ref().and_then(|it| it.downcast_ref::<Error>());
-    let way_out = match cause {
+    let cause = error
+        .get_ref()
+        .and_then(|inner| inner.downcast_ref::<Error>());
+    let advice = match cause {
         Some(Error::InvalidCertificate(cause)) if *cause != CertificateError::BadSignature => {
             "put the device's own certificate into ca.crt"
         }
@@ -63,7 +68,7 @@ pub(super) fn problem(error: &std::io::Error) -> Problem {
              update its firmware or certificate, or use a fence agent such as fence_ipmilan"
         }
     };
-    Problem::new("TLSFailed", format!("TLS failed: {error}; {way_out}"))
+    Problem::new("TLSFailed", format!("TLS failed: {error}; {advice}"))
 }
 
 /// rustls' own parser rejects the X.509 version 1 certificates of old BMCs.
@@ -101,8 +106,9 @@ impl ServerCertVerifier for Verifier {
         let schemes = self.algorithms.mapping.iter();
         let offered = schemes.filter(|(scheme, _)| *scheme == signature.scheme);
         let mut algorithms = offered.flat_map(|(_, algorithms)| *algorithms);
-        if algorithms.any(|it| {
-            it.verify_signature(&key, message, signature.signature())
+        if algorithms.any(|algorithm| {
+            algorithm
+                .verify_signature(&key, message, signature.signature())
                 .is_ok()
         }) {
             Ok(HandshakeSignatureValid::assertion())

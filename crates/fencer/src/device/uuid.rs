@@ -1,4 +1,4 @@
-//! The UUID by which a machine's firmware identifies it.
+//! Parses and compares the UUID by which a machine's firmware identifies it.
 
 use super::Problem;
 

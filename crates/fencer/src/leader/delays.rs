@@ -10,22 +10,22 @@ use kube::{Api, ResourceExt};
 use swimlet_api::v1::delays::{Delays, ProvenOff};
 use tokio::time::{Instant, timeout};
 
-use super::{Endpoint, TIMEOUT, get, send};
+use super::{LEADER_TIMEOUT, LeaderEndpoint, get, send};
 use crate::Context;
 
-/// The timeout of a poll. The leader may have died with the node, and its successor is near.
+/// The timeout of a poll. It is short for the same reason as [`LEADER_TIMEOUT`].
 const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Polls the leader. It costs the API server nothing while the same aggregator answers.
 #[derive(Default)]
-pub(crate) struct Poller(Option<Endpoint>);
+pub(crate) struct Poller(Option<LeaderEndpoint>);
 
 impl Poller {
     /// Returns the names of the unreachable nodes whose mark is delayed.
     pub(crate) async fn poll(&mut self, context: &Context) -> anyhow::Result<Vec<String>> {
         let leader = match self.0.take() {
             Some(leader) => leader,
-            None => timeout(TIMEOUT, find(context)).await??,
+            None => timeout(LEADER_TIMEOUT, find_leader(context)).await??,
         };
         let delays = timeout(POLL_TIMEOUT, get(leader.address, &leader.token, "delays")).await;
         let delays: Delays = delays.context("the leading aggregator did not answer")??;
@@ -42,7 +42,7 @@ pub(crate) async fn report_off(
     read_at: Instant,
 ) -> anyhow::Result<()> {
     let report = async {
-        let leader = find(context).await?;
+        let leader = find_leader(context).await?;
         let age_ms = read_at.elapsed().as_millis().try_into()?;
         let proof = ProvenOff::new(node.uid().unwrap_or_default(), age_ms);
         let request = Request::post(format!("/v1/delays/{}", node.name_any()))
@@ -55,10 +55,10 @@ pub(crate) async fn report_off(
         )
         .await
     };
-    timeout(TIMEOUT, report).await?.map(drop)
+    timeout(LEADER_TIMEOUT, report).await?.map(drop)
 }
 
-async fn find(context: &Context) -> anyhow::Result<Endpoint> {
+async fn find_leader(context: &Context) -> anyhow::Result<LeaderEndpoint> {
     let leases = Api::<Lease>::namespaced(context.client.clone(), &context.config.namespace);
-    Endpoint::of(context, &leases.get(&context.config.lease_name).await?).await
+    LeaderEndpoint::of(context, &leases.get(&context.config.lease_name).await?).await
 }

@@ -1,5 +1,5 @@
-//! When each node's power may be read early. Many BMCs log every request as a login, so the readings
-//! of a node that stays on back off, also from one outage to the next.
+//! Limits how often a node's power is read during node mark delays. Many BMCs log every request as a
+//! login, so the readings of a node that stays on back off, also from one outage to the next.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -27,11 +27,11 @@ pub(super) enum Outcome {
 
 /// One entry for each node with an attempt in the last [`FORGOTTEN_AFTER`].
 #[derive(Default)]
-pub(super) struct Attempts(HashMap<String, Node>);
+pub(super) struct Attempts(HashMap<String, Backoff>);
 
-struct Node {
+struct Backoff {
     /// When the next attempt may begin; `None` while one runs.
-    next: Option<Instant>,
+    next_attempt: Option<Instant>,
     /// The pause after the next reading without proof.
     pause: Duration,
 }
@@ -39,26 +39,28 @@ struct Node {
 impl Attempts {
     /// Returns whether an attempt may begin now. If so, call [`Self::end`] after it.
     pub(super) fn begin(&mut self, name: &str, now: Instant) -> bool {
+        let is_remembered = |due: Instant| now < due + FORGOTTEN_AFTER;
         self.0
-            .retain(|_, node| node.next.is_none_or(|next| now < next + FORGOTTEN_AFTER));
-        let running = self.0.values().filter(|node| node.next.is_none()).count();
-        let node = self.0.entry(name.to_owned()).or_insert(Node {
-            next: Some(now),
+            .retain(|_, backoff| backoff.next_attempt.is_none_or(is_remembered));
+        let is_running = |backoff: &&Backoff| backoff.next_attempt.is_none();
+        let running = self.0.values().filter(is_running).count();
+        let backoff = self.0.entry(name.to_owned()).or_insert(Backoff {
+            next_attempt: Some(now),
             pause: PAUSE_MIN,
         });
-        running < NODES_AT_ONCE.into() && node.next.take_if(|next| *next <= now).is_some()
+        running < NODES_AT_ONCE.into() && backoff.next_attempt.take_if(|due| *due <= now).is_some()
     }
 
     pub(super) fn end(&mut self, name: &str, now: Instant, outcome: Outcome) {
-        let Some(node) = self.0.get_mut(name) else {
+        let Some(backoff) = self.0.get_mut(name) else {
             return;
         };
         let (pause, next_pause) = match outcome {
-            Outcome::NotRead => (PAUSE_MIN, node.pause),
-            Outcome::NoProof => (node.pause, PAUSE_MAX.min(2 * node.pause)),
+            Outcome::NotRead => (PAUSE_MIN, backoff.pause),
+            Outcome::NoProof => (backoff.pause, PAUSE_MAX.min(2 * backoff.pause)),
             Outcome::Reported => (PAUSE_MIN, PAUSE_MIN),
         };
-        (node.next, node.pause) = (Some(now + pause), next_pause);
+        (backoff.next_attempt, backoff.pause) = (Some(now + pause), next_pause);
     }
 }
 
@@ -92,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn only_so_many_nodes_are_read_at_once() {
+    fn the_number_of_concurrent_attempts_is_limited() {
         let (mut attempts, now) = (Attempts::default(), Instant::now());
         let begun = (0..100).filter(|index| attempts.begin(&index.to_string(), now));
         assert_eq!(begun.count(), usize::from(NODES_AT_ONCE));

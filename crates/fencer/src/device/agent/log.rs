@@ -28,12 +28,12 @@ const FRAGMENT_MIN: usize = 4;
 
 /// Returns the reason of a failed run.
 pub(super) fn reason(program: &Path, log: &str) -> &'static str {
-    // This agent can end without a word after a 401.
+    // This agent can exit without any output after a 401.
     let is_silent_redfish = program.ends_with("fence_redfish") && log.trim().is_empty();
-    let has = |signs: &[&str]| signs.iter().any(|sign| log.contains(sign));
-    if has(&REJECTED) {
+    let contains_any = |signs: &[&str]| signs.iter().any(|sign| log.contains(sign));
+    if contains_any(&REJECTED) {
         UNAUTHORIZED
-    } else if has(&MAYBE_REJECTED) || is_silent_redfish {
+    } else if contains_any(&MAYBE_REJECTED) || is_silent_redfish {
         LOGIN_FAILED
     } else {
         "AgentFailed"
@@ -52,12 +52,14 @@ pub(super) fn excerpt(log: &str, secrets: &[String]) -> String {
     for line in lines() {
         let logged = line.split_once(" ERROR: ").map(|(_, text)| text);
         let error = logged.or(line.starts_with("Error").then_some(line));
-        errors.extend(error.filter(|it| !it.starts_with("Please use") && !errors.contains(it)));
+        errors.extend(
+            error.filter(|error| !error.starts_with("Please use") && !errors.contains(error)),
+        );
     }
     if errors.is_empty() {
         errors.extend(lines().next_back());
     }
-    let redacted: Vec<_> = errors.iter().map(|it| redact(it, secrets)).collect();
+    let redacted: Vec<_> = errors.iter().map(|error| redact(error, secrets)).collect();
     let text = redacted.join("; ");
     let printable = text.chars().filter(|c| !c.is_control());
     printable.take(EXCERPT_MAX).collect()
@@ -69,10 +71,10 @@ fn redact(line: &str, secrets: &[String]) -> String {
     let mut hidden = vec![false; line.len()];
     for secret in secrets.iter().filter(|secret| !secret.is_empty()) {
         let fragments = secret.split(|c: char| !c.is_ascii_alphanumeric());
-        let fragments = fragments.filter(|it| it.len() >= FRAGMENT_MIN);
+        let fragments = fragments.filter(|fragment| fragment.len() >= FRAGMENT_MIN);
         for (start, found) in fragments
             .chain([&**secret])
-            .flat_map(|it| line.match_indices(it))
+            .flat_map(|fragment| line.match_indices(fragment))
         {
             hidden[start..start + found.len()].fill(true);
         }

@@ -32,9 +32,9 @@ const LOGGING: [&str; 3] = ["quiet", "verbose", "verbose_level"];
 /// Parts of parameter names that belong into the Secret, since many users can read a policy.
 const SECRET_WORDS: [&str; 3] = ["passw", "secret", "token"];
 /// Parameters that no agent pastes into a command line.
-const TEXT: [&str; 3] = ["cmd_prompt", "command_prompt", "plug_separator"];
+const NEVER_PASTED: [&str; 3] = ["cmd_prompt", "command_prompt", "plug_separator"];
 /// Parameters that an unknown agent probably pastes, as those for ssh and `ipmitool` do.
-const PASTED: [&str; 11] = [
+const PROBABLY_PASTED: [&str; 11] = [
     "cipher",
     "hexadecimal_kg",
     "identity_file",
@@ -48,7 +48,7 @@ const PASTED: [&str; 11] = [
     "privlvl",
 ];
 /// The characters, besides letters and digits, that a shell leaves in one argument.
-const IN_A_WORD: &str = "._-:,/@%+=[]*^";
+const WORD_PUNCTUATION: &str = "._-:,/@%+=[]*^";
 /// Each outlet costs one run of the agent, and all runs of a reading share 10 s.
 const PLUGS_MAX: usize = 8;
 
@@ -112,7 +112,10 @@ fn check_name(key: &str) -> Result<(), Problem> {
         && name
             .chars()
             .all(|c| matches!(c, 'a'..='z' | '0'..='9' | '_' | '.'));
-    let has_suffix = name != API_PATH && FORBIDDEN_SUFFIXES.iter().any(|it| name.ends_with(it));
+    let has_suffix = name != API_PATH
+        && FORBIDDEN_SUFFIXES
+            .iter()
+            .any(|suffix| name.ends_with(suffix));
     if !is_word || has_suffix || FORBIDDEN.contains(&&*name) {
         return Err(Problem::misconfigured(format!(
             "the parameter {key:?} is not allowed"
@@ -124,19 +127,19 @@ fn check_name(key: &str) -> Result<(), Problem> {
 /// Checks that the value reaches the device as one value, and never as an option of a program.
 fn check_value(key: &str, value: &str, transport: Option<Transport>) -> Result<(), Problem> {
     let name = normalize(key);
-    if is_secret(key) || name == "community" || TEXT.contains(&&*name) {
+    if is_secret(key) || name == "community" || NEVER_PASTED.contains(&&*name) {
         return Ok(());
     }
     let is_quoted = match transport {
         Some(Transport::Http | Transport::Cloud) => return Ok(()),
         Some(Transport::Snmp) => true,
         Some(Transport::Ipmi) => matches!(&*name, "username" | "login"),
-        None if !PASTED.contains(&&*name) => return Ok(()),
+        None if !PROBABLY_PASTED.contains(&&*name) => return Ok(()),
         Some(Transport::Shell) | None => false,
     };
     let is_word = value
         .chars()
-        .all(|c| c.is_alphanumeric() || IN_A_WORD.contains(c));
+        .all(|c| c.is_alphanumeric() || WORD_PUNCTUATION.contains(c));
     if value.trim_start_matches('"').starts_with('-') || !(is_quoted || is_word) {
         return Err(invalid(
             key,

@@ -1,8 +1,8 @@
-//! What is known about each fence agent, from the sources of fence-agents 4.12.
+//! Lists what is known about each fence agent, from the sources of fence-agents 4.12.
 
 /// What an agent's `Status: OFF` means.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Off {
+pub(crate) enum OffMeans {
     /// The machine is off.
     Machine,
     /// The outlet is off.
@@ -32,37 +32,38 @@ pub(crate) enum Transport {
 
 /// One row of the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Known {
-    pub(crate) off: Off,
+pub(crate) struct KnownAgent {
+    pub(crate) off: OffMeans,
     pub(crate) transport: Transport,
 }
 
 /// The agents' names, without `fence_`.
 #[rustfmt::skip]
-const AGENTS: &[(Off, Transport, &str)] = &[
-    (Off::Machine, Transport::Ipmi, "idrac ilo3 ilo4 ilo5 imm ipmilan ipmilanplus"),
-    (Off::Machine, Transport::Snmp, "ibmblade intelmodular"),
-    (Off::Machine, Transport::Http, "redfish xenapi"),
-    (Off::Machine, Transport::Cloud, "gce ibm_powervs ibm_vpc openstack"),
-    (Off::Machine, Transport::Shell, "alom bladecenter drac drac5 hds_cb hpblade ilo ilo2 \
+const AGENTS: &[(OffMeans, Transport, &str)] = &[
+    (OffMeans::Machine, Transport::Ipmi, "idrac ilo3 ilo4 ilo5 imm ipmilan ipmilanplus"),
+    (OffMeans::Machine, Transport::Snmp, "ibmblade intelmodular"),
+    (OffMeans::Machine, Transport::Http, "redfish xenapi"),
+    (OffMeans::Machine, Transport::Cloud, "gce ibm_powervs ibm_vpc openstack"),
+    (OffMeans::Machine, Transport::Shell, "alom bladecenter drac drac5 hds_cb hpblade ilo ilo2 \
         ilo3_ssh ilo4_ssh ilo5_ssh ilo_moonshot ilo_mp ilo_ssh ironic rsa rsb"),
-    (Off::Outlet, Transport::Snmp, "apc_snmp eaton_snmp emerson ipdu lindypdu tripplite_snmp"),
-    (Off::Outlet, Transport::Http, "eps"),
-    (Off::Outlet, Transport::Shell, "apc cdu cyberpower_ssh netio powerman raritan raritan_px3 wti"),
-    (Off::OrSuspended, Transport::Http, "cisco_ucs docker ecloud ibmz pve rhevm skalar vmware_rest \
+    (OffMeans::Outlet, Transport::Snmp, "apc_snmp eaton_snmp emerson ipdu lindypdu tripplite_snmp"),
+    (OffMeans::Outlet, Transport::Http, "eps"),
+    (OffMeans::Outlet, Transport::Shell, "apc cdu cyberpower_ssh netio powerman raritan raritan_px3 wti"),
+    (OffMeans::OrSuspended, Transport::Http, "cisco_ucs docker ecloud ibmz pve rhevm skalar vmware_rest \
         vmware_soap vmware_vcloud"),
-    (Off::OrSuspended, Transport::Cloud, "aliyun aws azure_arm kubevirt"),
-    (Off::OrSuspended, Transport::Shell, "amt ldom lpar vbox virsh vmware zvmip"),
-    (Off::Nothing, Transport::Shell, "ack_manual brocade cisco_mds compute crosslink dummy \
+    (OffMeans::OrSuspended, Transport::Cloud, "aliyun aws azure_arm kubevirt"),
+    (OffMeans::OrSuspended, Transport::Shell, "amt ldom lpar vbox virsh vmware zvmip"),
+    (OffMeans::Nothing, Transport::Shell, "ack_manual brocade cisco_mds compute crosslink dummy \
         evacuate heuristics_ping ifmib kdump mpath ovh rcd_serial sanbox2 sbd scsi"),
 ];
 
 /// Returns what is known about the program, such as `fence_ipmilan`.
-pub(crate) fn lookup(program: &str) -> Option<Known> {
+pub(crate) fn lookup(program: &str) -> Option<KnownAgent> {
     let name = program.strip_prefix("fence_")?;
     let mut rows = AGENTS.iter();
-    let &(off, transport, _) = rows.find(|row| row.2.split(' ').any(|it| it == name))?;
-    Some(Known { off, transport })
+    let &(off, transport, _) =
+        rows.find(|(_, _, names)| names.split(' ').any(|listed| listed == name))?;
+    Some(KnownAgent { off, transport })
 }
 
 #[cfg(test)]
@@ -84,7 +85,7 @@ mod tests {
     fn each_packaged_agent_has_exactly_one_row() {
         for name in PACKAGED.split(' ') {
             let rows = AGENTS.iter();
-            let rows = rows.filter(|row| row.2.split(' ').any(|it| it == name));
+            let rows = rows.filter(|(_, _, names)| names.split(' ').any(|listed| listed == name));
             assert_eq!(rows.count(), 1, "fence_{name}");
         }
     }

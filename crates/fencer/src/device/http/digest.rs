@@ -1,4 +1,4 @@
-//! HTTP Digest authentication (RFC 7616), with SHA-256 and the quality of protection `auth`.
+//! Implements HTTP Digest authentication (RFC 7616), with SHA-256 and the quality of protection `auth`.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -71,7 +71,7 @@ impl Digest {
                 return Ok(response);
             }
             let mut challenges = response.headers().get_all(WWW_AUTHENTICATE).into_iter();
-            nonce = challenges.find_map(|it| Nonce::parse(it.to_str().ok()?));
+            nonce = challenges.find_map(|header| Nonce::parse(header.to_str().ok()?));
             match &nonce {
                 None => return Err(DEVICE.bad_answer("no Digest challenge for SHA-256")),
                 Some(nonce) if is_retry && !nonce.is_renewal => return Ok(response),
@@ -90,7 +90,10 @@ impl Digest {
         let response = sha256(&format!(
             "{account}:{value}:{count:08x}:{client_nonce}:auth:{request}"
         ));
-        let opaque = nonce.opaque.as_ref().map(|it| format!(", opaque=\"{it}\""));
+        let opaque = nonce
+            .opaque
+            .as_ref()
+            .map(|opaque| format!(", opaque=\"{opaque}\""));
         format!(
             "Digest username=\"{user}\", realm=\"{realm}\", nonce=\"{value}\", uri=\"{path}\", \
              algorithm=SHA-256, qop=auth, nc={count:08x}, cnonce=\"{client_nonce}\", \
@@ -105,32 +108,35 @@ impl Nonce {
     fn parse(header: &str) -> Option<Self> {
         let (scheme, list) = header.split_once(' ')?;
         let mut is_quoted = false;
-        let parameters = list.split(move |it| {
-            is_quoted ^= it == '"';
-            it == ',' && !is_quoted
+        let parameters = list.split(move |character| {
+            is_quoted ^= character == '"';
+            character == ',' && !is_quoted
         });
-        let mut found = BTreeMap::new();
-        for (name, value) in parameters.filter_map(|it| it.split_once('=')) {
+        let mut fields = BTreeMap::new();
+        for (name, value) in parameters.filter_map(|parameter| parameter.split_once('=')) {
             let value = value.trim().trim_matches('"');
             if value.contains(['"', '\\']) {
                 return None;
             }
-            found.insert(name.trim().to_ascii_lowercase(), value);
+            fields.insert(name.trim().to_ascii_lowercase(), value);
         }
-        let is = |name, value| {
-            found
+        let field_is = |name, value| {
+            fields
                 .get(name)
-                .is_some_and(|it| it.eq_ignore_ascii_case(value))
+                .is_some_and(|actual| actual.eq_ignore_ascii_case(value))
         };
         let is_supported = scheme.eq_ignore_ascii_case("Digest")
-            && is("algorithm", "SHA-256")
-            && found.get("qop")?.split(',').any(|it| it.trim() == "auth");
-        let text = |name| found.get(name).map(|it| (*it).to_owned());
+            && field_is("algorithm", "SHA-256")
+            && fields
+                .get("qop")?
+                .split(',')
+                .any(|qop| qop.trim() == "auth");
+        let text = |name| fields.get(name).map(|value| (*value).to_owned());
         is_supported.then_some(Self {
             realm: text("realm")?,
             value: text("nonce")?,
             opaque: text("opaque"),
-            is_renewal: is("stale", "true"),
+            is_renewal: field_is("stale", "true"),
             count: 0,
         })
     }
@@ -138,7 +144,10 @@ impl Nonce {
 
 fn sha256(text: &str) -> String {
     let hash = digest(&SHA256, text.as_bytes());
-    hash.as_ref().iter().map(|it| format!("{it:02x}")).collect()
+    hash.as_ref()
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect()
 }
 
 #[cfg(test)]

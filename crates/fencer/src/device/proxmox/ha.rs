@@ -6,7 +6,7 @@
 
 use serde_json::Value;
 
-use super::{Api, Machine, POLL_INTERVAL, items, word};
+use super::{Api, Machine, POLL_INTERVAL, items, safe_word};
 use crate::device::Problem;
 
 const STATUS: &str = "/cluster/ha/status/current";
@@ -51,7 +51,7 @@ fn entry<'a>(status: &'a Value, id: &str) -> Result<Option<&'a Value>, Problem> 
 
 fn service(status: &Value, vmid: u32) -> Result<Service<'_>, Problem> {
     let service = entry(status, &format!("service:vm:{vmid}"))?;
-    let state = service.and_then(|service| word(&service["crm_state"], "_"));
+    let state = service.and_then(|service| safe_word(&service["crm_state"], "_"));
     Ok(match state {
         Some("started") => Service::Started,
         Some("request_stop" | "stopped") => Service::Stopping,

@@ -22,21 +22,23 @@ const RECHECK_AFTER: Duration = Duration::from_secs(6 * 3600);
 
 /// How far the search for the account has got.
 #[derive(Default)]
-pub(super) struct Progress {
-    /// The accounts that are known to be others'.
+pub(super) struct Search {
+    /// How many of the BMC's accounts are known not to be the fencer's.
     skipped: usize,
+    /// When a search last ended without finding a fault.
     passed: Option<Instant>,
 }
 
-/// Fails if the system or the account's role rules out `ForceOff`. Passes if the BMC does not tell,
-/// as for a directory account.
+/// Fails if the system or the account's role rules out `ForceOff`. Passes if the BMC does not report
+/// the role, as for a directory account.
 pub(super) async fn check(
     client: &Client,
     reset: &Value,
     links: &Mutex<Links>,
 ) -> Result<(), Problem> {
     let allowed = reset["ResetType@Redfish.AllowableValues"].as_array();
-    if link(&reset["target"]).is_err() || allowed.is_some_and(|it| !it.contains(&"ForceOff".into()))
+    if link(&reset["target"]).is_err()
+        || allowed.is_some_and(|allowed| !allowed.contains(&"ForceOff".into()))
     {
         return Err(Problem::cannot_switch("the system does not offer ForceOff"));
     }
@@ -47,12 +49,12 @@ pub(super) async fn check(
     let Ok(privileges) = tokio::time::timeout(SEARCH_TIME, privileges(client, links)).await else {
         return Ok(());
     };
-    if privileges.is_some_and(|it| !it.contains(&PRIVILEGE.into())) {
+    if privileges.is_some_and(|privileges| !privileges.contains(&PRIVILEGE.into())) {
         return Err(Problem::cannot_switch(&format!(
             "the account's role lacks {PRIVILEGE}; change the role, or set readOnly"
         )));
     }
-    lock(links).account = Progress {
+    lock(links).account = Search {
         skipped: 0,
         passed: Some(Instant::now()),
     };

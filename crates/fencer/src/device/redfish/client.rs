@@ -1,14 +1,14 @@
-//! Authenticated requests to one BMC, which follow its links and redirects on the same host.
+//! Sends authenticated requests to one BMC, and follows its links and redirects on the same host.
 
 use bytes::Bytes;
 use http::header::LOCATION;
 use http::{HeaderValue, Method, Response};
 use serde_json::Value;
 
-use crate::device::endpoint::{self, Endpoint, Peer, Url};
+use crate::device::endpoint::{self, DeviceKind, Endpoint, Url};
 use crate::device::{Credentials, Problem};
 
-const BMC: Peer = Peer("the BMC");
+const BMC: DeviceKind = DeviceKind("the BMC");
 /// iLO 4 redirects once, to add a trailing slash.
 const REDIRECTS_MAX: usize = 3;
 
@@ -71,7 +71,9 @@ impl Client {
     /// Returns the path that a redirect names on this host and port.
     fn redirect(&self, response: &Response<Bytes>) -> Result<String, Problem> {
         let location = response.headers().get(LOCATION);
-        let location = location.and_then(|it| it.to_str().ok()).unwrap_or_default();
+        let location = location
+            .and_then(|header| header.to_str().ok())
+            .unwrap_or_default();
         match Url::parse(location) {
             Some(url) if url.has_origin_of(&self.endpoint.url) => Ok(url.path),
             None if is_path(location) => Ok(location.to_owned()),

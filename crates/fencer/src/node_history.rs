@@ -1,4 +1,5 @@
-//! What the watch of Nodes has shown, and a later version of a Node may overwrite.
+//! Remembers facts from the Node watch that a later version of the Node overwrites: that it has been
+//! Ready, and that its kubelet announced a shutdown.
 
 use std::collections::HashSet;
 
@@ -9,17 +10,17 @@ use swimlet_fence::Ready;
 
 use crate::cache::CachedNode;
 use crate::node_status;
-use crate::routine::Shutdowns;
+use crate::planned::Shutdowns;
 
-/// It has at most one entry of each kind per Node.
+/// Past states of the cached Nodes. It has at most one entry of each kind per Node.
 #[derive(Debug, Default)]
-pub(crate) struct Sightings {
+pub(crate) struct NodeHistory {
     /// The UIDs of the Nodes that have been Ready.
     pub(crate) ready: HashSet<String>,
     pub(crate) shutdowns: Shutdowns,
 }
 
-impl Sightings {
+impl NodeHistory {
     /// Records an event that `cache` has applied. It must see every event: the reconciler skips the
     /// versions that arrive while it is busy.
     pub(crate) fn update(&mut self, event: &Event<CachedNode>, cache: &Store<CachedNode>) {
@@ -55,7 +56,7 @@ mod tests {
             from_value(json!({"metadata": {"name": uid, "uid": uid}, "status": status})).unwrap()
         };
         let (cache, mut writer) = reflector::store();
-        let mut sightings = Sightings::default();
+        let mut history = NodeHistory::default();
         for (step, event, remembered) in [
             ("a list begins", Event::Init, 0),
             ("a is listed", Event::InitApply(node("a", "True")), 1),
@@ -67,8 +68,8 @@ mod tests {
             ("it ends without a", Event::InitDone, 0),
         ] {
             writer.apply_watcher_event(&event);
-            sightings.update(&event, &cache);
-            assert_eq!(sightings.ready.len(), remembered, "{step}");
+            history.update(&event, &cache);
+            assert_eq!(history.ready.len(), remembered, "{step}");
         }
     }
 }

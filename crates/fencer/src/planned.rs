@@ -1,4 +1,4 @@
-//! Reads the signs of routine work: shutdowns, drains and removals.
+//! Reads the signs that a node left on purpose: shutdowns, drains and removals.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use swimlet_fence::{Circumstances, Ready, Verdict};
 use swimlet_verdict::Lifecycle;
 use tokio::time::Instant;
 
-use crate::leader::Answer;
+use crate::leader::LeaderResponse;
 use crate::node_status::{announces_shutdown, boot_id, has_condition, has_drain_condition, ready};
 use crate::observed::Observed;
 use crate::{Context, lock, release, status};
@@ -43,21 +43,22 @@ impl Shutdowns {
 /// When each Node, by UID, was last read as neither cordoned nor being removed.
 ///
 /// Only live reads count. A lagging watch would show the cordon of a planned reboot after its
-/// silence, and the machine would lose power while it boots. Without an entry, a cordon came first.
+/// silence, and the machine would lose power while it boots. Without an entry, the fencer assumes
+/// that the cordon came first.
 #[derive(Debug, Default)]
-pub(crate) struct InService(HashMap<String, Instant>);
+pub(crate) struct InServiceReads(HashMap<String, Instant>);
 
-impl InService {
-    /// Records a read of the Node that followed the `answer`. Returns whether any read during the
+impl InServiceReads {
+    /// Records a read of the Node that followed the leader's `response`. Returns whether any read during the
     /// current silence found it in service.
-    fn update(&mut self, uid: &str, is_in_service: bool, answer: &Answer) -> bool {
+    fn update(&mut self, uid: &str, is_in_service: bool, response: &LeaderResponse) -> bool {
         if is_in_service {
-            self.0.insert(uid.to_owned(), answer.received);
+            self.0.insert(uid.to_owned(), response.received_at);
         }
-        let (Some(read), Some(silence)) = (self.0.get(uid), answer.unreachable_for) else {
+        let (Some(read), Some(silence)) = (self.0.get(uid), response.unreachable_for) else {
             return false;
         };
-        answer.received.duration_since(*read) <= silence
+        response.received_at.duration_since(*read) <= silence
     }
 
     pub(crate) fn retain(&mut self, uids: &HashSet<String>) {
@@ -73,42 +74,51 @@ pub(crate) fn is_being_removed(node: &Node) -> bool {
 /// Reads the node's circumstances. After a plain crash this sends no request.
 pub(crate) async fn circumstances(
     context: &Context,
-    seen: &Observed,
-    answer: &Answer,
+    observed: &Observed,
+    response: &LeaderResponse,
 ) -> Result<Circumstances, Fault> {
-    let node = &seen.node;
-    let fencing = seen.policy.as_ref().and_then(|it| it.spec.fencing.as_ref());
-    let delay = fencing.map_or(0, |it| it.planned_power_off_delay_seconds);
+    let node = &observed.node;
+    let fencing = observed
+        .policy
+        .as_ref()
+        .and_then(|policy| policy.spec.fencing.as_ref());
+    let delay = fencing.map_or(0, |fencing| fencing.planned_power_off_delay_seconds);
     let volumes = node
         .status
         .as_ref()
-        .and_then(|it| it.volumes_attached.as_ref());
-    let mut found = Circumstances::default();
-    found.shut_down = answer.agent_left || lock(&context.sightings).shutdowns.contains(node);
-    found.cordoned = node.spec.as_ref().and_then(|it| it.unschedulable) == Some(true)
+        .and_then(|status| status.volumes_attached.as_ref());
+    let mut circumstances = Circumstances::default();
+    circumstances.shut_down =
+        response.agent_left || lock(&context.node_history).shutdowns.contains(node);
+    circumstances.cordoned = node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true)
         || has_condition(node, Lifecycle::Drained);
-    found.has_drain_condition = has_drain_condition(node);
-    found.being_removed = is_being_removed(node);
+    circumstances.has_drain_condition = has_drain_condition(node);
+    circumstances.being_removed = is_being_removed(node);
     let (uid, is_in_service) = (
         node.uid().unwrap_or_default(),
-        !found.cordoned && !found.being_removed,
+        !circumstances.cordoned && !circumstances.being_removed,
     );
-    found.failed_in_service = lock(&context.in_service).update(&uid, is_in_service, answer);
-    found.has_volumes = volumes.is_some_and(|it| !it.is_empty());
-    found.planned_power_off_delay = Duration::from_secs(delay.into());
-    found.record = seen.object.as_ref().map(status::record).unwrap_or_default();
+    circumstances.failed_in_service =
+        lock(&context.in_service_reads).update(&uid, is_in_service, response);
+    circumstances.has_volumes = volumes.is_some_and(|volumes| !volumes.is_empty());
+    circumstances.planned_power_off_delay = Duration::from_secs(delay.into());
+    circumstances.record = observed
+        .node_fence
+        .as_ref()
+        .map(status::record)
+        .unwrap_or_default();
     let is_silent = matches!(ready(node), Ready::Marked | Ready::Unknown)
-        || seen
+        || observed
             .facts
             .leader
             .is_some_and(|leader| leader.verdict == Verdict::Unreachable);
     // While a fence acts, the signs of life must be the last facts that are read.
-    let is_acting = (seen.fence.as_ref()).is_some_and(|fence| fence.phase.is_acting());
-    if found.may_be_planned() && is_silent && !is_acting {
+    let is_acting = (observed.fence.as_ref()).is_some_and(|fence| fence.phase.is_acting());
+    if circumstances.may_be_planned() && is_silent && !is_acting {
         let (pods, _) = release::pods(context, &node.name_any()).await?;
-        found.without_workload = pods.iter().all(release::is_daemon);
+        circumstances.without_workload = pods.iter().all(release::is_daemon);
     }
-    Ok(found)
+    Ok(circumstances)
 }
 
 #[cfg(test)]
@@ -119,8 +129,8 @@ mod tests {
     use crate::cache::CachedNode;
 
     #[test]
-    fn a_cordon_is_late_only_after_a_read_in_the_same_silence() {
-        let (mut reads, start) = (InService::default(), Instant::now());
+    fn a_node_failed_in_service_only_if_read_uncordoned_in_the_same_silence() {
+        let (mut reads, start) = (InServiceReads::default(), Instant::now());
         for (case, second, silent_s, is_in_service, expected) in [
             ("never read in service", 0, Some(5), false, false),
             ("the delay begins", 100, Some(1), true, true),
@@ -128,15 +138,15 @@ mod tests {
             ("no verdict", 136, None, false, false),
             ("recovered, cordoned, rebooted", 150, Some(5), false, false),
         ] {
-            let answer = Answer {
-                leader: None,
+            let response = LeaderResponse {
+                view: None,
                 agent_left: false,
                 unreachable_for: silent_s.map(Duration::from_secs),
-                received: start + Duration::from_secs(second),
+                received_at: start + Duration::from_secs(second),
                 error: None,
             };
             assert_eq!(
-                reads.update("u", is_in_service, &answer),
+                reads.update("u", is_in_service, &response),
                 expected,
                 "{case}"
             );
@@ -144,7 +154,8 @@ mod tests {
     }
 
     #[test]
-    fn an_announcement_outlasts_the_mark_but_not_a_cancellation_or_a_boot() {
+    fn an_announced_shutdown_is_remembered_after_the_mark_until_it_is_cancelled_or_the_node_boots()
+    {
         let mut shutdowns = Shutdowns::default();
         for (status, message, boot, expected) in [
             ("False", "container runtime is down", "1", false),
