@@ -48,9 +48,21 @@ pub(super) enum Finished {
 /// The running checks: at most two probes and the targets of one round.
 pub(super) struct Checks {
     running: BTreeMap<u64, Check>,
-    /// The leader's current round, and the outcomes so far.
-    round: Option<(u32, Vec<Option<Outcome>>)>,
+    round: Option<Round>,
     rng: Xoshiro256PlusPlus,
+}
+
+/// The leader's current request to verify some targets.
+struct Round {
+    number: u32,
+    /// One for each target, in the request's order; `None` while its check runs.
+    outcomes: Vec<Option<Outcome>>,
+}
+
+impl Round {
+    fn is_complete(&self) -> bool {
+        !self.outcomes.contains(&None)
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -102,7 +114,10 @@ impl Checks {
     /// Starts a round, and abandons the previous one.
     pub(super) fn verify(&mut self, now: Moment, round: u32, targets: &[IpAddr]) {
         (self.running).retain(|_, check| matches!(check.purpose, Purpose::Probe(_)));
-        self.round = Some((round, vec![None; targets.len()]));
+        self.round = Some(Round {
+            number: round,
+            outcomes: vec![None; targets.len()],
+        });
         for (index, &address) in targets.iter().enumerate() {
             self.start(now, Purpose::Verify(index), address);
         }
@@ -158,13 +173,17 @@ impl Checks {
                     indirect: check.indirect,
                     rtt: check.rtt,
                 })),
-                (Purpose::Verify(index), Some(round)) => round.1[index] = Some(check.outcome()),
+                (Purpose::Verify(index), Some(round)) => {
+                    round.outcomes[index] = Some(check.outcome());
+                }
                 (Purpose::Verify(_), None) => {}
             }
         }
-        if let Some((round, outcomes)) = self.round.take_if(|round| !round.1.contains(&None)) {
-            let outcomes = Bounded::fill(&mut outcomes.into_iter().flatten());
-            finished.push(Finished::Round { round, outcomes });
+        if let Some(round) = self.round.take_if(|round| round.is_complete()) {
+            finished.push(Finished::Round {
+                round: round.number,
+                outcomes: Bounded::fill(&mut round.outcomes.into_iter().flatten()),
+            });
         }
         finished
     }
