@@ -53,7 +53,9 @@ impl ProbeConfig {
             ["token-file", "ca-file", "state-dir"].map(|key| layers.required(key, &mut errors));
         let config = || {
             let (address, ports) = (address?, ports?);
-            let host = hosts.iter().find(|it| it.is_ipv4() == address.is_ipv4());
+            let host = hosts
+                .iter()
+                .find(|host| host.is_ipv4() == address.is_ipv4());
             Some(Self {
                 log_format: log_format?,
                 log_level: log_level?,

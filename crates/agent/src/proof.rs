@@ -56,7 +56,10 @@ impl Prover {
 
     async fn check(&mut self) -> bool {
         let result = match &mut self.client {
-            Some(client) => client.check(TIMEOUT).await.map_err(|it| it.to_string()),
+            Some(client) => client
+                .check(TIMEOUT)
+                .await
+                .map_err(|error| error.to_string()),
             None => Err("the setting proof-token-file is not set".to_owned()),
         };
         let passed = result.is_ok();

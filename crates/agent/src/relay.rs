@@ -19,8 +19,9 @@ pub(crate) async fn run(mesh: SocketAddr, ports: Ports, member: Handle) {
     let address = SocketAddr::new(mesh.ip(), ports.plain());
     let aggregators = || async {
         let alive = member.alive(Role::Aggregator).await.into_iter();
-        let is_usable = |it: &SocketAddr| it.is_ipv4() == address.is_ipv4();
-        let hosts = alive.filter_map(|it| it.addresses.iter().copied().find(is_usable));
+        let is_usable = |host: &SocketAddr| host.is_ipv4() == address.is_ipv4();
+        let hosts =
+            alive.filter_map(|aggregator| aggregator.addresses.iter().copied().find(is_usable));
         let addresses = hosts.map(|host| SocketAddr::new(host.ip(), ports.quic()));
         addresses.take(AGGREGATORS_MAX).collect()
     };

@@ -134,7 +134,7 @@ impl Sweeper<'_> {
             Err(error) => Some(error),
         };
         metrics::counter!(SWEEPS).increment(1);
-        self.sweep_failure = error.map(|it| format!("{it:#}"));
+        self.sweep_failure = error.map(|error| format!("{error:#}"));
         self.publish_status();
         let now = self.clock.now();
         if now.since(newest) < QUICK_FOR {
@@ -147,7 +147,7 @@ impl Sweeper<'_> {
     async fn test_kernel(&mut self) {
         let netns_dir = self.settings.netns_dir.clone();
         let result = on_new_thread(move || kernel::test(&netns_dir)).await;
-        self.test_failure = result.flatten().err().map(|it| format!("{it:#}"));
+        self.test_failure = result.flatten().err().map(|error| format!("{error:#}"));
         if self.test_failure.is_none() {
             info!("the kernel test has passed");
         }
@@ -164,8 +164,9 @@ impl Sweeper<'_> {
         let namespaces = kernel::namespaces(&self.settings.netns_dir);
         let status = Status {
             enforces: self.settings.enforces,
-            sees_pods: namespaces.is_ok_and(|it| !it.is_empty()),
-            problem: problem.map(|it| it[..it.floor_char_boundary(PROBLEM_BYTES_MAX)].to_owned()),
+            sees_pods: namespaces.is_ok_and(|paths| !paths.is_empty()),
+            problem: problem
+                .map(|text| text[..text.floor_char_boundary(PROBLEM_BYTES_MAX)].to_owned()),
         };
         metrics::gauge!(WORKING).set(f64::from(u8::from(failure.is_none())));
         let mut orders = lock(&self.links.orders);

@@ -38,17 +38,19 @@ pub(crate) fn namespaces(dir: &Path) -> Result<Vec<PathBuf>> {
     let entries = fs::read_dir(dir).and_then(Iterator::collect::<io::Result<Vec<_>>>);
     let entries = entries.with_context(|| format!("cannot list netns-dir {}", dir.display()))?;
     let paths = entries.iter().map(fs::DirEntry::path);
-    Ok(paths.filter(|it| it.is_file()).collect())
+    Ok(paths.filter(|path| path.is_file()).collect())
 }
 
 /// Moves this thread into a namespace. Returns `false` if there is none, as while a pod starts or
 /// ends.
 pub(crate) fn enter(path: &Path) -> Result<bool> {
     // `ip netns` creates its mount points without any permission, and a namespace is readable by all.
-    let is_placeholder = || fs::metadata(path).is_ok_and(|it| it.mode() & 0o444 == 0);
+    let is_placeholder = || fs::metadata(path).is_ok_and(|metadata| metadata.mode() & 0o444 == 0);
     match File::open(path).and_then(|namespace| move_into(&namespace)) {
         Ok(()) => Ok(true),
-        Err(it) if matches!(it.kind(), ErrorKind::NotFound | ErrorKind::InvalidInput) => Ok(false),
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::InvalidInput) => {
+            Ok(false)
+        }
         Err(_) if is_placeholder() => Ok(false),
         Err(error) => Err(error).context(format!(
             "cannot enter the network namespace {}, which needs the capability SYS_ADMIN",
@@ -71,21 +73,21 @@ pub(crate) fn test(netns_dir: &Path) -> Result<()> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let client = TcpStream::connect_timeout(&listener.local_addr()?, CONNECT_TIMEOUT)?;
         let ends = [client.local_addr()?, client.peer_addr()?];
-        let [from, to] = ends.map(|it| (it.ip(), it.port()));
+        let [from, to] = ends.map(|end| (end.ip(), end.port()));
         io::Result::Ok((listener, client, Flow { from, to }))
     };
     let (_listener, client, flow) = connect().context("cannot connect over loopback")?;
-    let table = sockets::dump(&mut netlink, |it| *it == flow, 1)?;
+    let table = sockets::dump(&mut netlink, |candidate| *candidate == flow, 1)?;
     let socket = table.sockets.first().context(sockets::CANNOT_LIST)?;
     let destroyed = sockets::destroy(&mut netlink, socket);
-    if destroyed.is_err_and(|it| it.kind() == ErrorKind::PermissionDenied) {
+    if destroyed.is_err_and(|error| error.kind() == ErrorKind::PermissionDenied) {
         bail!(
             "closing a socket is not permitted; it needs root, the capability NET_ADMIN and, \
                with SELinux, a type such as spc_t"
         );
     }
     // Only the socket shows whether the request had an effect.
-    if client.take_error()?.map(|it| it.kind()) != Some(ErrorKind::ConnectionAborted) {
+    if client.take_error()?.map(|error| error.kind()) != Some(ErrorKind::ConnectionAborted) {
         bail!("the kernel cannot close sockets; it needs CONFIG_INET_DIAG_DESTROY");
     }
     conntrack::dump(&mut netlink, |_, _| false, |_, _, _| {})?;

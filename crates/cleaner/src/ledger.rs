@@ -197,12 +197,13 @@ impl Ledger {
                 self.head.revision += entry.parts().count() as u64;
                 entry.revisions = first..self.head.revision + 1;
                 self.revisions
-                    .extend(entry.revisions.clone().map(|it| (it, *id)));
+                    .extend(entry.revisions.clone().map(|revision| (revision, *id)));
             }
         }
         let is_crowded = self.entries.len() > ORDERS_MAX / 2;
         let kept_for = if is_crowded { SILENCE_MAX } else { KEPT_FOR };
-        self.entries.retain(|_, it| now.since(it.issued) < kept_for);
+        self.entries
+            .retain(|_, entry| now.since(entry.issued) < kept_for);
     }
 
     /// Starts the lifetime of a new or dormant order.
@@ -227,7 +228,7 @@ impl Ledger {
             issued: now,
             phase: Phase::Dormant,
             revisions: 0..0,
-            tally: known.map(|it| it.tally).unwrap_or_default(),
+            tally: known.map(|entry| entry.tally).unwrap_or_default(),
         };
         self.entries.insert(entry.outage.failure.id, entry);
     }
@@ -284,7 +285,7 @@ impl Ledger {
         let heads = [Format::V1, Format::Current].map(|format| self.head(format));
         let lags =
             |peer: &Peer| !heads.contains(&peer.cursor) && !self.excluded.contains_key(&peer.node);
-        let lagging = self.cleaners.iter().filter(|it| lags(it.1));
+        let lagging = self.cleaners.iter().filter(|(_, peer)| lags(peer));
         lagging.map(|(key, _)| *key).collect()
     }
 
@@ -302,7 +303,9 @@ impl Ledger {
         let number = poll.report.number;
         if is_served && peer.last_report.replace(number) != Some(number) {
             for (id, tally) in poll.report.tallies {
-                self.entries.entry(id).and_modify(|it| it.tally.add(tally));
+                self.entries
+                    .entry(id)
+                    .and_modify(|entry| entry.tally.add(tally));
             }
         }
         let answer = Answer {

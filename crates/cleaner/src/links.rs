@@ -76,7 +76,7 @@ impl Links {
         loop {
             let linked = lock(&self.aggregators)
                 .values()
-                .map(|it| it.remote)
+                .map(|link| link.remote)
                 .collect();
             let dials = wanted.difference(&linked).map(|&address| async move {
                 Some((
@@ -94,8 +94,8 @@ impl Links {
             let jitter = (random_seed() % 1000) as f64 / 1000.0;
             tokio::select! {
                 Some(hosts) = found.recv() => {
-                    let hosts = hosts.into_iter().filter(|it| it.is_ipv4() == is_ipv4);
-                    wanted = hosts.map(|it| SocketAddr::new(it.ip(), port)).collect();
+                    let hosts = hosts.into_iter().filter(|host| host.is_ipv4() == is_ipv4);
+                    wanted = hosts.map(|host| SocketAddr::new(host.ip(), port)).collect();
                 }
                 () = sleep(DIAL_INTERVAL.mul_f64(0.5 + jitter)) => {}
             }

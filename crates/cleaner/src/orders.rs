@@ -80,16 +80,17 @@ impl Orders {
     pub(crate) fn poll(&mut self, now: Moment) -> Poll {
         if self.report.tallies.is_empty() {
             let stored = self.stored.iter_mut();
-            let unreported = stored.filter(|it| it.1.unreported != Tally::default());
-            let tallies = unreported.map(|(id, it)| (*id, std::mem::take(&mut it.unreported)));
+            let unreported = stored.filter(|(_, order)| order.unreported != Tally::default());
+            let tallies =
+                unreported.map(|(id, order)| (*id, std::mem::take(&mut order.unreported)));
             self.report = Report {
                 number: self.report.number.wrapping_add(1),
                 tallies: tallies.take(TALLIES_PER_POLL).collect(),
             };
         }
-        self.stored.retain(|_, it| {
-            let stays = now < it.expires || it.unreported != Tally::default();
-            self.addresses -= if stays { 0 } else { it.addresses.len() };
+        self.stored.retain(|_, order| {
+            let stays = now < order.expires || order.unreported != Tally::default();
+            self.addresses -= if stays { 0 } else { order.addresses.len() };
             stays
         });
         Poll {
@@ -188,7 +189,7 @@ impl Orders {
             |stored: &&Stored| now < stored.target.confirmed_until && !stored.target.is_withdrawn();
         let mut in_force: Vec<_> = self.stored.values().filter(is_in_force).collect();
         // An address in two orders has moved to the node that died last.
-        in_force.sort_by_key(|it| std::cmp::Reverse(it.target.silent_for(now)));
+        in_force.sort_by_key(|order| std::cmp::Reverse(order.target.silent_for(now)));
         let mut targets = Targets::default();
         let addresses = in_force.iter().flat_map(|stored| &stored.addresses);
         let pods = addresses.filter(|(_, port)| port.is_none()).count();
@@ -207,7 +208,7 @@ impl Orders {
     pub(crate) fn record(&mut self, id: u64, tally: Tally) {
         self.stored
             .entry(id)
-            .and_modify(|it| it.unreported.add(tally));
+            .and_modify(|order| order.unreported.add(tally));
     }
 }
 

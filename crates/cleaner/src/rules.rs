@@ -177,8 +177,8 @@ pub(crate) fn decide(
 /// Whether a pod, or another host, can have this address. A kubelet can report any.
 pub(crate) fn is_pod_address(address: &IpAddr) -> bool {
     let is_local = match address {
-        IpAddr::V4(it) => it.is_link_local() || it.is_broadcast(),
-        IpAddr::V6(it) => it.is_unicast_link_local() || it.to_ipv4_mapped().is_some(),
+        IpAddr::V4(ip) => ip.is_link_local() || ip.is_broadcast(),
+        IpAddr::V6(ip) => ip.is_unicast_link_local() || ip.to_ipv4_mapped().is_some(),
     };
     !(is_local || address.is_loopback() || address.is_unspecified() || address.is_multicast())
 }
@@ -202,7 +202,9 @@ impl NodeState {
 
 impl Settings {
     fn spares(&self, port: u16) -> bool {
-        self.spared_ports.iter().any(|it| it.0.contains(&port))
+        self.spared_ports
+            .iter()
+            .any(|range| range.0.contains(&port))
     }
 }
 
@@ -260,16 +262,16 @@ mod tests {
         let changes: [Change; 12] = [
             |_, node, _| node.instruction = Instruction::Withdraw,
             |_, node, _| node.is_confirmed = false,
-            |it, _, _| it.peer.0 = [10, 244, 3, 8].into(),
+            |connection, _, _| connection.peer.0 = [10, 244, 3, 8].into(),
             |connection, _, _| connection.path = Path::OtherNetwork,
             |connection, _, _| connection.path = Path::Sidecar,
-            |it, _, _| it.origin.has_listener = true,
-            |it, _, _| it.origin.is_inbound = true,
-            |it, _, _| it.origin.has_ephemeral_port = false,
-            |it, _, _| it.quiet_for = Some(Duration::from_millis(4_800)),
-            |it, _, _| it.peer.1 = 2049,
-            |it, _, _| it.peer.1 = 7568,
-            |it, _, _| it.dialled_port = 6800,
+            |connection, _, _| connection.origin.has_listener = true,
+            |connection, _, _| connection.origin.is_inbound = true,
+            |connection, _, _| connection.origin.has_ephemeral_port = false,
+            |connection, _, _| connection.quiet_for = Some(Duration::from_millis(4_800)),
+            |connection, _, _| connection.peer.1 = 2049,
+            |connection, _, _| connection.peer.1 = 7568,
+            |connection, _, _| connection.dialled_port = 6800,
         ];
         for (index, change) in changes.into_iter().enumerate() {
             assert_eq!(action(change), Action::Keep, "change {index}");

@@ -108,7 +108,7 @@ impl Sweep {
         let pods = kernel::namespaces(&self.settings.netns_dir)?;
         self.read_entries()?;
         let read = self.clock.now();
-        for pod in std::iter::once(None).chain(pods.iter().map(|it| Some(it.as_path()))) {
+        for pod in std::iter::once(None).chain(pods.iter().map(|path| Some(path.as_path()))) {
             if let Err(error) = self.sweep_namespace(pod) {
                 self.has_all_sockets = false;
                 self.fail(error);

@@ -133,7 +133,7 @@ fn a_hold_suspends_an_order_and_an_expired_one_restarts_only_after_a_withdrawal(
         (130, &dead),
         (500, &dead),
     ];
-    let in_force = steps.map(|(second, it)| sync(&mut ledger, &mut orders, second, it));
+    let in_force = steps.map(|(second, outages)| sync(&mut ledger, &mut orders, second, outages));
     assert_eq!(in_force, [0, 2, 0, 2, 0, 0]);
     assert!(!orders.is_busy());
     sync(&mut ledger, &mut orders, 500, &held);
@@ -192,7 +192,10 @@ fn only_a_current_leader_keeps_an_order_in_force() {
     assert_eq!(ask(&mut ledger, &mut orders, at(0)), None);
     assert_eq!(sync(&mut ledger, &mut orders, 1, &[failure(1, 2)]), 2);
     assert_eq!(ask(&mut ledger, &mut orders, at(4)), None);
-    assert_eq!([5, 6].map(|it| orders.targets(at(it)).len()), [2, 0]);
+    assert_eq!(
+        [5, 6].map(|second| orders.targets(at(second)).len()),
+        [2, 0]
+    );
 }
 
 #[test]
@@ -258,7 +261,7 @@ fn reports_count_once_although_answers_are_lost() {
     let counts: Vec<_> = view
         .orders
         .iter()
-        .map(|it| (it.closed, it.would_close))
+        .map(|order| (order.closed, order.would_close))
         .collect();
     assert_eq!(counts, [(100_000, 200_000); 60]);
     assert_eq!(view.cleaners[0].problem, orders.status.problem);

@@ -39,7 +39,7 @@ impl AgentPods {
 
     /// Creates a node's pod. Call it before the node's kubelet starts.
     pub async fn create(&self, node: &str) -> anyhow::Result<()> {
-        let labels = AGENTS.split(',').filter_map(|it| it.split_once('='));
+        let labels = AGENTS.split(',').filter_map(|label| label.split_once('='));
         let pod = serde_json::from_value(json!({
             "metadata": {"name": node, "labels": labels.collect::<BTreeMap<_, _>>()},
             "spec": {
@@ -82,7 +82,7 @@ impl AgentPods {
 
     async fn echo(&self, pod: Pod) {
         let (node, generation) = (pod.name_any(), pod.metadata.generation);
-        if pod.status.and_then(|it| it.observed_generation) >= generation {
+        if pod.status.and_then(|status| status.observed_generation) >= generation {
             return;
         }
         let patch = Patch::Merge(json!({"status": {"observedGeneration": generation}}));

@@ -146,7 +146,11 @@ impl DemoCluster {
     /// Crashes every host in a zone at once. The zone must not contain the leader: an aggregator
     /// loses only its mesh traffic, which looks like a crash only for a follower.
     pub(crate) async fn power_off_zone(&self, zone: &str) -> anyhow::Result<()> {
-        for aggregator in self.aggregators.iter().filter(|it| it.zone == zone) {
+        for aggregator in self
+            .aggregators
+            .iter()
+            .filter(|aggregator| aggregator.zone == zone)
+        {
             aggregator.process.transport.fall_silent();
         }
         try_join_all(self.nodes_in_zone(zone).map(DemoNode::crash)).await?;
@@ -154,7 +158,11 @@ impl DemoCluster {
     }
 
     pub(crate) async fn power_on_zone(&self, zone: &str) -> anyhow::Result<()> {
-        for aggregator in self.aggregators.iter().filter(|it| it.zone == zone) {
+        for aggregator in self
+            .aggregators
+            .iter()
+            .filter(|aggregator| aggregator.zone == zone)
+        {
             aggregator.process.transport.wake_up();
         }
         try_join_all(self.nodes_in_zone(zone).map(DemoNode::recover)).await?;
@@ -187,14 +195,19 @@ impl DemoCluster {
         let nodes = self
             .nodes
             .iter()
-            .map(|it| (&it.transport, it.zone.as_str()));
+            .map(|node| (&node.transport, node.zone.as_str()));
         let aggregators = self.aggregators.iter();
-        nodes.chain(aggregators.map(|it| (&it.process.transport, it.zone.as_str())))
+        nodes.chain(
+            aggregators.map(|aggregator| (&aggregator.process.transport, aggregator.zone.as_str())),
+        )
     }
 
     /// Shuts down all members and the fake API server gracefully.
     pub(crate) async fn stop(self) {
-        let aggregators = self.aggregators.into_iter().map(|it| it.process.stop());
+        let aggregators = self
+            .aggregators
+            .into_iter()
+            .map(|aggregator| aggregator.process.stop());
         futures::future::join_all(aggregators).await;
         self.tasks.stop.cancel();
         let transports = self

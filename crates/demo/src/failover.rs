@@ -130,7 +130,7 @@ impl Failover<'_, '_> {
             format_names(marked.keys())
         );
         self.times
-            .extend(marked.values().map(|it| ("unknown", it.after)));
+            .extend(marked.values().map(|mark| ("unknown", mark.after)));
         let milestone = |(step, text, without_swimlet)| {
             let after = self.times.get(step).copied();
             let after = after.with_context(|| format!("the step {step} did not happen"))?;
@@ -239,7 +239,10 @@ impl Failover<'_, '_> {
         let node = pod.spec.as_ref().and_then(|spec| spec.node_name.clone());
         let node = node.unwrap_or_default();
         let fields = json!({ "node": node, "pod": POD, "uid": uid });
-        let phase = pod.status.as_ref().and_then(|it| it.phase.as_deref());
+        let phase = pod
+            .status
+            .as_ref()
+            .and_then(|status| status.phase.as_deref());
         // A StatefulSet replaces a Failed pod too.
         if deleted || phase == Some("Failed") {
             ensure!(uid == self.old_uid, "the replacement of {POD} was released");

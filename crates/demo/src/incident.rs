@@ -258,7 +258,7 @@ impl<'a> Incident<'a> {
     fn print_decisions(&self, by: MemberKey, verdict: &str, rule: &str, decisions: &[Decision]) {
         let names: Vec<_> = decisions
             .iter()
-            .map(|it| it.node.name.to_string())
+            .map(|decision| decision.node.name.to_string())
             .collect();
         let (is, subject) = (is_or_are(names.len()), names.join(", "));
         let mut text = format!("verdict: {subject} {is} {verdict} (rule {rule})");

@@ -76,7 +76,8 @@ impl Loopback {
     /// 127.0.0.0/8, macOS only 127.0.0.1.
     pub fn check_addresses(&self, hosts: u16) -> anyhow::Result<()> {
         let is_missing = |address: &IpAddr| {
-            UdpSocket::bind((*address, 0)).is_err_and(|it| it.kind() == ErrorKind::AddrNotAvailable)
+            UdpSocket::bind((*address, 0))
+                .is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
         };
         let mut addresses = (1..=hosts).map(|host| self.address(host));
         let Some(missing) = addresses.find(is_missing) else {

@@ -33,7 +33,7 @@ pub(super) struct Mark {
 
 impl Observed {
     pub(super) fn has_verdict(&self, node: &str, verdict: Verdict) -> bool {
-        let entry = self.verdicts.nodes.iter().find(|it| it.name == node);
+        let entry = self.verdicts.nodes.iter().find(|entry| entry.name == node);
         entry.is_some_and(|entry| entry.verdict == verdict.as_str())
     }
 

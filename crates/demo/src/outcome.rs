@@ -60,7 +60,7 @@ impl Outcome {
             "look_at": self.references,
         });
         if !self.milestones.is_empty() {
-            let time = |it: &Milestone| json!({ "step": it.step, "after_ms": millis(it.after), "kubernetes_alone": it.without_swimlet });
+            let time = |milestone: &Milestone| json!({ "step": milestone.step, "after_ms": millis(milestone.after), "kubernetes_alone": milestone.without_swimlet });
             object["times"] = self.milestones.iter().map(time).collect();
         }
         object
@@ -126,11 +126,13 @@ fn format_milestones(milestones: &[Milestone]) -> String {
         "swimlet",
         "Kubernetes alone, by its defaults",
     )];
-    rows.extend(
-        milestones
-            .iter()
-            .map(|it| row(it.text, &format_seconds(it.after), it.without_swimlet)),
-    );
+    rows.extend(milestones.iter().map(|milestone| {
+        row(
+            milestone.text,
+            &format_seconds(milestone.after),
+            milestone.without_swimlet,
+        )
+    }));
     join_indented(&rows)
 }
 

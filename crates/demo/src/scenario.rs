@@ -75,7 +75,7 @@ impl Scenario {
 async fn zone_loss(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
     let leader = incident.leader().await?;
     let mut others = incident.cluster.aggregators.iter();
-    let lost = others.find(|it| it.zone != leader.zone);
+    let lost = others.find(|aggregator| aggregator.zone != leader.zone);
     let lost = lost.context("all aggregators are in one zone")?;
     let nodes = names(incident.cluster.nodes_in_zone(&lost.zone));
     incident.cluster.power_off_zone(&lost.zone).await?;
@@ -240,7 +240,7 @@ async fn flapping(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
         incident.explain(&name).await?;
         recover_node(incident, node).await?;
     }
-    let marked = incident.observed.marked.get(&name).map(|it| it.count);
+    let marked = incident.observed.marked.get(&name).map(|mark| mark.count);
     ensure!(
         marked == Some(UNDAMPED_OUTAGES),
         "the node was marked {} times, expected {UNDAMPED_OUTAGES}",

@@ -58,7 +58,10 @@ impl Echo {
             packet.resize(payload.max(HEADER_BYTES), 0);
         }
         let _ = self.renew_source().await;
-        let source = self.sources.front().map_or(&self.socket, |it| &it.0);
+        let source = self
+            .sources
+            .front()
+            .map_or(&self.socket, |(socket, _)| socket);
         let _ = source.try_send_to(&packet, to);
     }
 
@@ -82,7 +85,7 @@ impl Echo {
             let sockets: Vec<_> = self
                 .sources
                 .iter()
-                .map(|it| &it.0)
+                .map(|(socket, _)| socket)
                 .chain([&self.socket])
                 .collect();
             let received = receive_any(&sockets, &mut header).await;

@@ -53,7 +53,10 @@ impl FromStr for Ports {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        match text.parse().map_err(|it: ParseIntError| it.to_string())? {
+        match text
+            .parse()
+            .map_err(|error: ParseIntError| error.to_string())?
+        {
             0 | u16::MAX => Err("expected a port from 1 to 65534".to_owned()),
             port => Ok(Self(port)),
         }

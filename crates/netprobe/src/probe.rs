@@ -136,7 +136,9 @@ impl Probe {
             while let Some(output) = self.member.poll() {
                 self.execute(output).await;
             }
-            let expired = self.relayed_until.take_if(|it| *it <= self.clock.now());
+            let expired = self
+                .relayed_until
+                .take_if(|expiry| *expiry <= self.clock.now());
             if let Some((_, leader)) = expired.zip(self.leader) {
                 transport.close(leader);
             }
@@ -182,8 +184,8 @@ impl Probe {
     }
 
     fn connected(&mut self, connected: Option<Connected>) -> Input {
-        self.leader = connected.map(|it| it.leader);
-        let relayed = connected.map(|it| it.relayed);
+        self.leader = connected.map(|link| link.leader);
+        let relayed = connected.map(|link| link.relayed);
         let expiry = self.clock.now() + RELAYED_LINK_LIFETIME;
         self.relayed_until = (relayed == Some(true)).then_some(expiry);
         if self.last_route.replace(relayed) != Some(relayed) {
@@ -273,7 +275,10 @@ async fn dial(transport: Transport, peer: MemberKey, address: SocketAddr) -> Opt
 async fn check_tcp(id: u64, address: SocketAddr) -> Option<Input> {
     let connected = timeout(TCP_TIMEOUT, TcpStream::connect(address)).await;
     let answered = connected.is_ok_and(|result| {
-        result.map_or_else(|it| it.kind() == ErrorKind::ConnectionRefused, |_| true)
+        result.map_or_else(
+            |error| error.kind() == ErrorKind::ConnectionRefused,
+            |_| true,
+        )
     });
     Some(Input::TcpChecked { id, answered })
 }

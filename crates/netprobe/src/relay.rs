@@ -76,13 +76,13 @@ impl Relay {
     {
         let mut buffer = [0; PACKET_BYTES_MAX];
         loop {
-            let upstream = self.sessions.iter().map(|it| &it.upstream);
+            let upstream = self.sessions.iter().map(|session| &session.upstream);
             let sockets: Vec<_> = upstream.chain([&self.socket]).collect();
             let Ok((index, from, length)) = receive_any(&sockets, &mut buffer).await else {
                 continue;
             };
             // A packet on a session's socket is an answer for its client.
-            let client = self.sessions.get(index).map(|it| it.client);
+            let client = self.sessions.get(index).map(|session| session.client);
             let (packet, now) = (&buffer[..length], self.clock.now());
             let is_sent = match client {
                 Some(client) if self.aggregators.contains(&from) => {
@@ -114,7 +114,10 @@ impl Relay {
         packet: &[u8],
         now: Moment,
     ) -> io::Result<bool> {
-        let known = self.sessions.iter().position(|it| it.client == client);
+        let known = self
+            .sessions
+            .iter()
+            .position(|session| session.client == client);
         let session = match known.and_then(|index| self.sessions.remove(index)) {
             Some(session) => session,
             None => Session {
@@ -156,7 +159,7 @@ mod tests {
         let relay = Relay::bind(([127, 0, 0, 1], 0).into()).await.unwrap();
         let address = relay.socket.local_addr().unwrap();
         let (follower, leader, stranger) = (socket().await, socket().await, socket().await);
-        let aggregators = [&follower, &leader].map(|it| it.local_addr().unwrap());
+        let aggregators = [&follower, &leader].map(|socket| socket.local_addr().unwrap());
         let clients = async {
             let (first, second) = (socket().await, socket().await);
             first.send_to(&[1], address).await.unwrap();

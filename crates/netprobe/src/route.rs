@@ -47,9 +47,9 @@ impl Route {
         let [shortest, longest] = LOOKUP_INTERVALS;
         loop {
             let mut found = look_up(&self.seeds).await;
-            found.retain(|it| {
+            found.retain(|address| {
                 self.relay
-                    .is_none_or(|relay| relay.is_ipv4() == it.is_ipv4())
+                    .is_none_or(|relay| relay.is_ipv4() == address.is_ipv4())
             });
             found.truncate(AGGREGATORS_MAX);
             if !found.is_empty() || self.direct.borrow().is_none() {

@@ -16,5 +16,5 @@ pub const CONTROL_PLANE_LABELS: &[&str] = &[
 pub fn is_control_plane(labels: &BTreeMap<String, String>) -> bool {
     CONTROL_PLANE_LABELS
         .iter()
-        .any(|it| labels.contains_key(*it))
+        .any(|label| labels.contains_key(*label))
 }

@@ -65,7 +65,7 @@ impl<'a> Resolved<'a> {
     pub fn node_mark_delay(&self, default: Duration) -> Duration {
         let of = |policy: &&NodeLivenessPolicy| {
             let seconds = policy.spec.node_mark_delay_seconds;
-            seconds.map_or(default, |it| Duration::from_secs(it.into()))
+            seconds.map_or(default, |seconds| Duration::from_secs(seconds.into()))
         };
         self.policies.iter().map(of).max().unwrap_or(default)
     }

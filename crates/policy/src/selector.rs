@@ -60,7 +60,10 @@ impl LabelSelector {
     pub fn matches(&self, labels: &BTreeMap<String, String>) -> bool {
         let has = |(key, value)| labels.get(key) == Some(value);
         self.match_labels.iter().all(has)
-            && self.match_expressions.iter().all(|it| it.is_met(labels))
+            && self
+                .match_expressions
+                .iter()
+                .all(|requirement| requirement.is_met(labels))
     }
 }
 

@@ -129,17 +129,17 @@ fn tcp_flow(tuple: IterableTupleAttrs<'_>) -> Option<Flow> {
     for attribute in tuple.get_tuple_proto().ok()? {
         match attribute.ok()? {
             TupleProtoAttrs::ProtoNum(IPPROTO_TCP) => {}
-            TupleProtoAttrs::ProtoSrcPort(it) => ports[0] = Some(it),
-            TupleProtoAttrs::ProtoDstPort(it) => ports[1] = Some(it),
+            TupleProtoAttrs::ProtoSrcPort(port) => ports[0] = Some(port),
+            TupleProtoAttrs::ProtoDstPort(port) => ports[1] = Some(port),
             _ => return None,
         }
     }
     for attribute in tuple.get_tuple_ip().ok()? {
         match attribute.ok()? {
-            TupleIpAttrs::IpV4Src(it) => addresses[0] = Some(it.into()),
-            TupleIpAttrs::IpV4Dst(it) => addresses[1] = Some(it.into()),
-            TupleIpAttrs::IpV6Src(it) => addresses[0] = Some(it.into()),
-            TupleIpAttrs::IpV6Dst(it) => addresses[1] = Some(it.into()),
+            TupleIpAttrs::IpV4Src(ip) => addresses[0] = Some(ip.into()),
+            TupleIpAttrs::IpV4Dst(ip) => addresses[1] = Some(ip.into()),
+            TupleIpAttrs::IpV6Src(ip) => addresses[0] = Some(ip.into()),
+            TupleIpAttrs::IpV6Dst(ip) => addresses[1] = Some(ip.into()),
         }
     }
     Some(Flow {
@@ -157,11 +157,11 @@ impl Entry {
         let status = attributes.get_status().ok()?;
         let has = |flag: NfCtStatus| status & flag as u32 != 0;
         let tcp = attributes.get_protoinfo();
-        let tcp = tcp.and_then(|it| it.get_protoinfo_tcp()).ok();
+        let tcp = tcp.and_then(|info| info.get_protoinfo_tcp()).ok();
         // The packets of an offloaded connection do not restart its timeout.
         let tcp = tcp.filter(|_| !has(NfCtStatus::Offload) && !has(NfCtStatus::FixedTimeout));
-        let state = tcp.and_then(|it| it.get_tcp_state().ok());
-        let flags = tcp.and_then(|it| it.get_tcp_flags_original().ok());
+        let state = tcp.and_then(|tcp| tcp.get_tcp_state().ok());
+        let flags = tcp.and_then(|tcp| tcp.get_tcp_flags_original().ok());
         let timer = state.zip(attributes.get_timeout().ok());
         let awaited = if !has(NfCtStatus::SeenReply) {
             Awaited::Handshake
@@ -181,7 +181,7 @@ impl Entry {
 
     /// The time since the last packet, up to a second too long. `None` if that may be no time.
     pub(crate) fn quiet_for(&self) -> Option<Duration> {
-        let idle_s = self.idle_s.filter(|it| *it > 1)?;
+        let idle_s = self.idle_s.filter(|seconds| *seconds > 1)?;
         Some(Duration::from_secs(idle_s.into()))
     }
 
@@ -198,7 +198,8 @@ impl Entry {
 impl Timeouts {
     fn read() -> Result<Self> {
         let read = |name: &&str| {
-            sysctl(&format!("netfilter/nf_conntrack_tcp_timeout_{name}")).map(|[it]: [u32; 1]| it)
+            sysctl(&format!("netfilter/nf_conntrack_tcp_timeout_{name}"))
+                .map(|[seconds]: [u32; 1]| seconds)
         };
         Ok(Self {
             states: STATES.iter().map(read).collect::<Result<_>>()?,
@@ -209,8 +210,14 @@ impl Timeouts {
     /// The kernel does not say which timeout runs, so this assumes the one that started last.
     fn elapsed(&self, state: u8, remaining: u32) -> Option<u32> {
         let own = self.states.get(usize::from(state).checked_sub(1)?)?;
-        let possible = self.stuck.iter().filter(|it| *it < own).chain([own]);
-        possible.filter_map(|it| it.checked_sub(remaining)).min()
+        let possible = self
+            .stuck
+            .iter()
+            .filter(|timeout| *timeout < own)
+            .chain([own]);
+        possible
+            .filter_map(|timeout| timeout.checked_sub(remaining))
+            .min()
     }
 }
 
@@ -229,6 +236,6 @@ mod tests {
         assert_eq!(timeouts.elapsed(1, 117), Some(3));
         // kube-proxy lowered the timeout after the entry's last packet.
         assert_eq!(timeouts.elapsed(3, 431_000), None);
-        assert_eq!([0, 7].map(|it| timeouts.elapsed(it, 1)), [None; 2]);
+        assert_eq!([0, 7].map(|state| timeouts.elapsed(state, 1)), [None; 2]);
     }
 }

@@ -88,7 +88,7 @@ impl Machine {
         let next = match (self.power, self.since.elapsed()) {
             (Power::PoweringOff, time) if time >= POWER_OFF_TIME => Power::Off,
             (Power::Booting, time) if time >= BOOT_TIME => Power::On,
-            _ => Some(*self.commanded.borrow()).filter(|it| *it != self.power)?,
+            _ => Some(*self.commanded.borrow()).filter(|commanded| *commanded != self.power)?,
         };
         (self.power, self.since) = (next, Instant::now());
         self.commanded.send_replace(next);

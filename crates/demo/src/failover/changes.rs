@@ -55,7 +55,7 @@ impl Changes {
     /// Returns the changes since the last call, in the order of their writes.
     pub(super) fn take(&mut self) -> Vec<Watched> {
         let mut changes: Vec<_> = std::iter::from_fn(|| self.0.try_recv().ok()).collect();
-        changes.sort_by_key(|it| it.version);
+        changes.sort_by_key(|change| change.version);
         changes
     }
 }
@@ -76,7 +76,9 @@ where
             WatchEvent::Bookmark(_) => return Ok(None),
             WatchEvent::Error(status) => return Err(kube::Error::Api(status)),
         };
-        let version = object.resource_version().and_then(|it| it.parse().ok());
+        let version = object
+            .resource_version()
+            .and_then(|version| version.parse().ok());
         Ok(Some(Watched {
             version: version.unwrap_or_default(),
             change: change(Box::new(object)),

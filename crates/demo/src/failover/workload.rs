@@ -19,7 +19,10 @@ pub(super) fn pods(client: &Client) -> Api<Pod> {
 }
 
 pub(super) fn is_tainted(node: &Node) -> bool {
-    let mut taints = node.spec.iter().flat_map(|it| it.taints.iter().flatten());
+    let mut taints = node
+        .spec
+        .iter()
+        .flat_map(|spec| spec.taints.iter().flatten());
     taints.any(|taint| taint.key == TAINT_KEY)
 }
 

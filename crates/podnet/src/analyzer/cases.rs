@@ -148,7 +148,9 @@ impl Cases {
     /// Removes every case that names `node`.
     pub(super) fn forget(&mut self, node: &NodeName, out: &mut Outbox) {
         for cases in [&mut self.nodes, &mut self.pairs] {
-            let closed = cases.extract_if(.., |(_, scope), _| nodes_of(scope).any(|it| it == node));
+            let closed = cases.extract_if(.., |(_, scope), _| {
+                nodes_of(scope).any(|named| named == node)
+            });
             let findings = closed.filter_map(|(subject, case)| case.finding(&subject));
             out.outputs.extend(findings.map(Output::Cleared));
         }
