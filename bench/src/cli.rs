@@ -103,7 +103,7 @@ enum Suite {
         /// The newer one.
         new: PathBuf,
     },
-    /// Draws the reports in a folder, SUITE.json and SUITE-PART.json, as SVG charts.
+    /// Draws the reports of `sim` and `e2e` in a folder, SUITE.json and SUITE-PART.json, as SVG charts.
     Plot {
         /// The folder with the reports.
         folder: PathBuf,

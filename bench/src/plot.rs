@@ -49,22 +49,16 @@ pub(crate) fn plot(folder: &Path, into: &Path) -> anyhow::Result<Vec<PathBuf>> {
 
 /// Renders the plots of the reports in `folder`, and returns each with its output path.
 fn pictures(folder: &Path, into: &Path) -> anyhow::Result<Vec<(PathBuf, String)>> {
-    let mut pictures = Vec::new();
-    for (suite, of) in [
-        ("sim", of_sim as fn(&Findings) -> Vec<Picture>),
-        ("api", of_api),
-        ("e2e", of_e2e),
-        ("peers", of_peers),
-        ("swarm", of_swarm),
-    ] {
-        pictures.extend(of(&reports_of(suite, folder)?));
-    }
+    let pictures = [
+        detection_times(&reports_of("sim", folder)?),
+        failed_requests(&reports_of("e2e", folder)?),
+    ];
     let place = |picture: Picture| {
         let path = into.join(picture.name).with_extension("svg");
         let svg = picture.draw().with_context(|| path.display().to_string())?;
         Ok((path, svg))
     };
-    pictures.into_iter().map(place).collect()
+    pictures.into_iter().flatten().map(place).collect()
 }
 
 /// The phases of `SUITE.json`, and of each `SUITE-PART.json`: a small machine may measure some in runs of their own.
@@ -92,102 +86,28 @@ fn last_of(findings: &Findings, name: &str) -> Option<(String, Vec<Series>)> {
     Some((phase.name.clone(), phase.series.clone()))
 }
 
-fn of_sim(findings: &Findings) -> Vec<Picture> {
+fn detection_times(findings: &Findings) -> Option<Picture> {
     // Larger clusters have fewer crashes to plot.
     let detection = last_of(findings, "5000 simulated nodes lose power");
-    let detection = detection.map(|(title, lines)| Picture {
+    detection.map(|(title, lines)| Picture {
         name: "detection",
         title,
         x: "seconds until the node is marked, or until foca's first Down",
         y: "fraction of crashes",
         legend: SeriesLabelPosition::LowerMiddle,
         lines,
-    });
-    let grid = last_of(findings, "are degraded").map(|(title, lines)| Picture {
-        name: "grid",
-        title,
-        x: "degraded members",
-        y: "healthy members declared Down",
-        legend: SeriesLabelPosition::MiddleRight,
-        lines,
-    });
-    detection.into_iter().chain(grid).collect()
+    })
 }
 
-fn of_e2e(findings: &Findings) -> Vec<Picture> {
-    let requests = last_of(findings, "lose power").map(|(_, lines)| Picture {
+fn failed_requests(findings: &Findings) -> Option<Picture> {
+    last_of(findings, "lose power").map(|(_, lines)| Picture {
         name: "requests",
         title: "Failed requests after one of six nodes loses power".to_owned(),
         x: "seconds after the power loss",
         y: "failed requests, at 10 requests a second",
         legend: SeriesLabelPosition::UpperLeft,
         lines,
-    });
-    requests.into_iter().collect()
-}
-
-fn of_api(findings: &Findings) -> Vec<Picture> {
-    let phases = findings.phases.iter();
-    let watched = phases.filter(|phase| phase.name.contains(" nodes with "));
-    // The line of the run without failure detection would hide swimlet's.
-    let watched = watched.filter(|phase| !phase.name.contains("no failure detection"));
-    let lines: Vec<Series> = watched.flat_map(|phase| phase.series.clone()).collect();
-    let writes = (!lines.is_empty()).then_some(Picture {
-        name: "writes",
-        title: "Liveness writes to the API server".to_owned(),
-        x: "seconds",
-        y: "writes per second",
-        legend: SeriesLabelPosition::MiddleRight,
-        lines,
-    });
-    writes.into_iter().collect()
-}
-
-fn of_peers(findings: &Findings) -> Vec<Picture> {
-    let of_cluster = |name: &str| {
-        let (members, peer) = name.split_once(" members of ")?;
-        Some((members.parse::<u32>().ok()?, peer.to_owned()))
-    };
-    // Skip results from a busy machine, which slows each implementation by a different amount.
-    let trusted = findings.phases.iter();
-    let trusted = trusted.filter(|phase| phase.load.distrust().is_none());
-    let clusters = trusted.filter_map(|phase| {
-        let (members, peer) = of_cluster(&phase.name)?;
-        Some((members, peer, phase))
-    });
-    let clusters: Vec<_> = clusters.collect();
-    // Use the largest cluster size that has detection times to compare.
-    let theirs = clusters.iter().filter(|(_, peer, phase)| {
-        peer != "swimlet" && phase.series.iter().any(|line| line.points.len() > 1)
-    });
-    let largest = theirs.map(|(members, _, _)| *members).max();
-    let Some(largest) = largest else {
-        return Vec::new();
-    };
-    let of_largest = clusters
-        .iter()
-        .filter(|(members, _, _)| *members == largest);
-    let deaths = of_largest.flat_map(|(_, _, phase)| phase.series.clone());
-    vec![Picture {
-        name: "peers",
-        title: format!("one of {largest} members crashes"),
-        x: "seconds until detection",
-        y: "fraction of crashes",
-        legend: SeriesLabelPosition::LowerMiddle,
-        lines: deaths.collect(),
-    }]
-}
-
-fn of_swarm(findings: &Findings) -> Vec<Picture> {
-    let zone = last_of(findings, "a zone of three").map(|(title, lines)| Picture {
-        name: "zone",
-        title,
-        x: "seconds after the crash",
-        y: "fraction of crashed nodes marked",
-        legend: SeriesLabelPosition::UpperLeft,
-        lines,
-    });
-    zone.into_iter().collect()
+    })
 }
 
 impl Picture {
