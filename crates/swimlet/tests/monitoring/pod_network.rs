@@ -8,7 +8,7 @@ use swimlet_fixtures::mesh::{AGGREGATORS, Mesh, address};
 use swimlet_fixtures::prometheus::Prometheus;
 use swimlet_monitoring::dashboard::{self, SWIMLET};
 
-use crate::fencing::{pod, prints};
+use crate::fencing::{pod, wait_prints};
 use crate::night::{firewall, speed_up};
 use crate::{RULES, is_in_own_network, rerun_in_own_network, wait_panel_has_data};
 
