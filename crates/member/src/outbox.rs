@@ -4,15 +4,12 @@ use swimlet_mesh::Event as MeshEvent;
 use swimlet_protocol::{MemberKey, MemberState};
 use swimlet_roles::member::Event;
 use swimlet_telemetry::catalogue;
-use swimlet_transport::DroppedSignsOfLife;
+use swimlet_transport::{DroppedSignsOfLife, Priority};
 use tokio::sync::mpsc;
 
 /// Frames arrive at hundreds a second. With Leases off, proofs add up to 2,000 a second: one from
 /// each node in 10 s.
 const EVENTS_MAX: usize = 4_096;
-/// Capacity that accusations and proofs cannot use. In a mass failure, accusations come by the
-/// thousand and are repeated. A response that clears a node may come only once.
-const RESERVED: usize = EVENTS_MAX / 4;
 
 /// The sending end of the queue.
 pub(super) struct Outbox {
@@ -36,15 +33,15 @@ impl Outbox {
 
     /// Queues an event, or drops and counts it if the queue is full.
     pub(super) fn emit(&mut self, event: Event) {
-        let kind = Kind::of(&event);
-        if self.events.capacity() > kind.reserved()
+        let priority = priority_of(&event);
+        if self.events.capacity() > priority.reserved(EVENTS_MAX)
             && let Ok(permit) = self.events.try_reserve()
         {
             permit.send(event);
             return;
         }
         self.dropped_signs_of_life.record(vouches_for(&event));
-        self.needs_resync |= kind == Kind::Membership;
+        self.needs_resync |= priority == Priority::StateChange;
         metrics::counter!(catalogue::QUEUE_DROPS, "queue" => "member_events").increment(1);
     }
 
@@ -56,45 +53,24 @@ impl Outbox {
     }
 }
 
-/// The kinds of events, in the order in which a full queue drops them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
-    /// Its sender repeats it, or the judge ignores it.
-    Repeated,
-    /// Its loss restarts the evidence against the members that it vouches for.
-    Response,
-    /// Its loss needs a resync, which restarts all evidence.
-    Membership,
-}
-
-impl Kind {
-    fn of(event: &Event) -> Self {
-        match event {
-            _ if event.is_repeated() => Self::Repeated,
-            Event::Proof { .. }
-            | Event::ProofsRelayed(_)
-            | Event::View { .. }
-            | Event::Mesh(
-                MeshEvent::Missed { .. }
-                | MeshEvent::StateChanged {
-                    to: MemberState::Suspect,
-                    ..
-                },
-            ) => Self::Repeated,
-            Event::Heard(_)
-            | Event::Verified { .. }
-            | Event::Mesh(MeshEvent::Claim(_) | MeshEvent::Report(_)) => Self::Response,
-            _ => Self::Membership,
-        }
-    }
-
-    /// The capacity that is kept for the later kinds.
-    const fn reserved(self) -> usize {
-        match self {
-            Self::Repeated => RESERVED,
-            Self::Response => RESERVED / 2,
-            Self::Membership => 0,
-        }
+fn priority_of(event: &Event) -> Priority {
+    match event {
+        _ if event.is_repeated() => Priority::Evidence,
+        // A proof shows life, but the next one follows within 10 s.
+        Event::Proof { .. }
+        | Event::ProofsRelayed(_)
+        | Event::View { .. }
+        | Event::Mesh(
+            MeshEvent::Missed { .. }
+            | MeshEvent::StateChanged {
+                to: MemberState::Suspect,
+                ..
+            },
+        ) => Priority::Evidence,
+        Event::Heard(_)
+        | Event::Verified { .. }
+        | Event::Mesh(MeshEvent::Claim(_) | MeshEvent::Report(_)) => Priority::SignOfLife,
+        _ => Priority::StateChange,
     }
 }
 
@@ -118,6 +94,8 @@ mod tests {
     use swimlet_protocol::{Bounded, Generation};
 
     use super::*;
+
+    const RESERVED: usize = EVENTS_MAX / 4;
 
     fn accusation() -> Event {
         Event::Mesh(MeshEvent::Claim(Claim {

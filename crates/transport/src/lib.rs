@@ -63,7 +63,7 @@ pub use enrol::Enrolment;
 pub use event::{
     DialError, Event, EventReceiver, JoinError, LinkLoss, Refusal, RefusedReason, SendError,
 };
-pub use priority::DroppedSignsOfLife;
+pub use priority::{DroppedSignsOfLife, Priority};
 pub use revocation::Revocations;
 pub use stats::Stats;
 pub use transport::link_stats::LinkStats;

@@ -1,4 +1,4 @@
-//! Which received frames are dropped first when the owner falls behind, and whom the drops concern.
+//! What a full queue drops first (ADR 49), and whom the drops concern.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -8,20 +8,24 @@ use swimlet_protocol::{Frame, MemberKey, lock};
 /// As many members as the largest mesh has. Only invented keys exceed it.
 const CONCERNED_MAX: usize = 20_000;
 
+/// The order in which the queues between the socket and the judge drop their items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Priority {
+#[non_exhaustive]
+pub enum Priority {
     /// Anti-entropy makes up for it.
-    Gossip,
-    /// Its loss only delays a mark.
+    Maintenance,
+    /// Its sender repeats it, so its loss only delays a mark.
     Evidence,
-    /// It may be all that clears a node.
+    /// It may be all that clears a node, so its loss restarts the evidence against that node.
     SignOfLife,
+    /// A link or a member has come or gone. Its loss would leave the reader with a wrong state.
+    StateChange,
 }
 
 impl Priority {
     pub(crate) fn of(frame: &Frame) -> Self {
         match frame {
-            Frame::Gossip(_) => Self::Gossip,
+            Frame::Gossip(_) => Self::Maintenance,
             Frame::Claims(claims) if claims.iter().all(|claim| claim.vouches_for().is_none()) => {
                 Self::Evidence
             }
@@ -32,12 +36,14 @@ impl Priority {
         }
     }
 
-    /// The part of a queue of this `capacity` that is kept for higher priorities and link events.
-    pub(crate) const fn reserved(self, capacity: usize) -> usize {
+    /// The part of a queue of this `capacity` that is kept for higher priorities.
+    #[must_use]
+    pub const fn reserved(self, capacity: usize) -> usize {
         match self {
-            Self::Gossip => capacity / 2,
+            Self::Maintenance => capacity / 2,
             Self::Evidence => capacity / 4,
             Self::SignOfLife => capacity / 8,
+            Self::StateChange => 0,
         }
     }
 }

@@ -70,7 +70,7 @@ impl Shared {
     pub(crate) fn emit_lossy(&self, event: Event) -> bool {
         let priority = match &event {
             Event::Frame { frame, .. } => Priority::of(frame),
-            _ => Priority::Gossip,
+            _ => Priority::Maintenance,
         };
         let has_room = self.events.capacity() > priority.reserved(self.config.events_max);
         if has_room && let Ok(permit) = self.events.try_reserve() {
