@@ -15,6 +15,7 @@
 //! | [`revocation`] | the revocation of deleted Nodes' certificates |
 //! | [`codec`] | the wire encoding: a version byte, then bincode |
 //! | [`backoff`] | exponential back-off with seeded jitter |
+//! | [`Delay`] | how late timers fire, and how much work slows down for that |
 //! | [`few`] | a small sorted map for per-neighbour state |
 //! | [`rate`] | a token bucket that takes the time as an argument |
 //! | [`time`] | the monotonic timestamps passed to the state machines |
@@ -22,6 +23,7 @@
 pub mod backoff;
 pub mod bounded;
 pub mod codec;
+mod delay;
 pub mod enrol;
 pub mod few;
 pub mod frame;
@@ -36,6 +38,7 @@ pub mod time;
 
 pub use backoff::Backoff;
 pub use bounded::Bounded;
+pub use delay::Delay;
 pub use enrol::EnrolMessage;
 pub use few::Few;
 pub use frame::Frame;
