@@ -183,7 +183,7 @@ impl AntiEntropy {
         let expected = table.len() * (ours.len() - equal.count()) / ours.len();
         if self
             .rate_limit
-            .take(now, expected * rt.timers.slowdown().pow(2) as usize)
+            .take(now, expected * rt.timers.delay().slowdown() as usize)
         {
             let differs = |range: usize| request.ranges.get(range) != Some(&ours[range]);
             differing_members(now, peer, differs, local, table)

@@ -78,7 +78,7 @@ pub const HOME_SHUNNED: Duration = Duration::from_secs(30);
 pub const ASK_ALL_FROM: u32 = 2;
 /// The number of consecutive misses up to which an observer requests an indirect probe from every
 /// linked co-observer after each miss. That covers the four seconds in which a judge decides, since
-/// each request causes one more probe. It applies only while no other subject is missing.
+/// each request causes one more probe.
 ///
 /// After that, the observer only needs to know that others still fail too. It queries at most
 /// [`ASK_LINKS_MIN`] co-observers whose "not reached" is about to expire, and they reply with the
@@ -128,11 +128,6 @@ pub const LATE_ACKS_MAX: usize = 8;
 
 /// The wake-up delay that indicates a paused process: twice the probe timeout.
 pub const SUSPENDED_AFTER: Duration = Duration::from_secs(1);
-/// A late wake-up is remembered for this many times its delay.
-pub(crate) const LATENESS_FADES: u32 = 8;
-/// Probe timeouts grow by this many times that delay. The probe and its ack each wait for the CPU at
-/// both ends, if peers are as busy as this member.
-pub(crate) const LATENESS_PATIENCE: u32 = 4;
 /// How long a member with unanswered probes may receive no packets before it assumes that its own
 /// receive path is broken. It is three times the expected interval between packets from neighbours.
 pub const DEAF_AFTER: Duration = Duration::from_secs(3);
@@ -195,9 +190,6 @@ pub const DIAL_GIVE_UP: Duration = Duration::from_secs(5);
 pub const DIAL_RETRY_MIN: Duration = Duration::from_secs(1);
 /// The maximum backoff between dials to one peer.
 pub const DIAL_RETRY_MAX: Duration = Duration::from_secs(8);
-/// That maximum between aggregators. They are few, and one that was short of CPU is Down for the others until it
-/// links to them again.
-pub(crate) const AGGREGATOR_DIAL_RETRY_MAX: Duration = Duration::from_secs(2);
 /// When two members observe each other, the one with the larger key delays its dial by this long,
 /// so that both do not dial at once.
 pub const DIAL_YIELD: Duration = Duration::from_millis(1_500);
@@ -255,8 +247,6 @@ pub const CLAIM_BATCH: Duration = Duration::from_millis(10);
 /// The batching delay for self-reports that an aggregator relays, which arrive by the hundreds per
 /// second. They also go along with failure reports that leave sooner.
 pub const REPORT_BATCH: Duration = Duration::from_millis(50);
-/// The minimum interval between batches of failure reports. The first report of a crash does not wait.
-pub(crate) const ACCUSATIONS_INTERVAL: Duration = Duration::from_millis(250);
 /// The batching delay for repeated failure reports.
 pub const CLAIM_AGAIN_BATCH: Duration = Duration::from_millis(500);
 /// The interval at which queued reports are retried while no aggregator is linked.
@@ -269,9 +259,6 @@ pub const RELAY_MAX: usize = 4_096;
 pub const GOSSIP_INTERVAL: Duration = Duration::from_millis(200);
 /// The number of consecutive gossip ticks at that interval after an update; it has spread after 9.
 pub const GOSSIP_TICKS: u32 = 20;
-/// The interval between gossip ticks while an aggregator's broadcasts arrive. Updates then travel on
-/// probes and acks, and a tick serves the links that carry none.
-pub(crate) const GOSSIP_BACKUP_INTERVAL: Duration = Duration::from_secs(10);
 /// Gossip ticks per second while updates arrive continuously; the frames are fuller. At the full rate,
 /// gossip is twelve times a member's idle traffic.
 pub const GOSSIP_JOINS_RATE: u64 = 1;
@@ -306,12 +293,6 @@ pub(crate) const CHANGES_AT_ONCE: usize = 128;
 pub(crate) const SLICE_FRAMES: usize = 128;
 /// The pause between those slices. It allows for the 10,000 frames a second of 5,000 joins in a minute.
 pub(crate) const SLICE_INTERVAL: Duration = Duration::from_millis(12);
-/// For each such delay of its timers, a member slows down its dials, gossip, broadcasts and sync
-/// responses by one more step. A CPU limit delays timers by up to 100 ms, and a backlog by more.
-pub(crate) const SLOWDOWN_STEP: Duration = Duration::from_millis(25);
-/// The longest interval between the broadcasts of a late aggregator. A longer one would start syncs,
-/// after [`DIFFER_AFTER`].
-pub(crate) const BROADCAST_INTERVAL_MAX: Duration = Duration::from_secs(3);
 /// The maximum number of joins in one broadcast batch: three frames, where a link has room for
 /// seven. The rest wait for the next batch, so 5,000 members can start within a minute.
 pub const JOINS_AT_ONCE: usize = 50;

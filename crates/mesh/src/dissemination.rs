@@ -13,8 +13,7 @@ use swimlet_protocol::{Frame, MemberKey, Moment};
 pub(crate) use self::broadcast::{Broadcasts, send_to};
 use self::queue::GossipQueue;
 use crate::constants::{
-    GOSSIP_BACKUP_INTERVAL, GOSSIP_BURST, GOSSIP_FANOUT, GOSSIP_INTERVAL, GOSSIP_JOINS_RATE,
-    GOSSIP_TICKS, NEWS_BYTES,
+    GOSSIP_BURST, GOSSIP_FANOUT, GOSSIP_INTERVAL, GOSSIP_JOINS_RATE, GOSSIP_TICKS, NEWS_BYTES,
 };
 use crate::links::Links;
 use crate::local::Local;
@@ -30,8 +29,6 @@ pub(crate) struct Gossip {
     last_peer: MemberKey,
     /// Limits the ticks while updates keep arriving.
     rate_limit: PerSecond,
-    /// Until when ticks run at the full rate.
-    urgent_until: Moment,
     /// The peer whose frame is being handled. It need not receive the updates that result.
     source: Option<MemberKey>,
     muted: bool,
@@ -43,7 +40,6 @@ impl Gossip {
             queue: GossipQueue::default(),
             last_peer: me,
             rate_limit: PerSecond::new(now, GOSSIP_JOINS_RATE, GOSSIP_TICKS.into()),
-            urgent_until: now,
             source: None,
             muted: false,
         }
@@ -82,11 +78,6 @@ impl Gossip {
             self.schedule(now, timers);
         }
         self.queue.initial_position()
-    }
-
-    /// Lets the next ticks run as fast as the rate limit allows.
-    pub(crate) fn hurry(&mut self, now: Moment) {
-        self.urgent_until = now + GOSSIP_INTERVAL * GOSSIP_TICKS;
     }
 
     /// Queues an update.
@@ -150,15 +141,8 @@ impl Gossip {
     }
 
     fn schedule(&self, now: Moment, timers: &mut Timers) {
-        let next = if now < self.urgent_until {
-            self.rate_limit.available_at(1)
-        } else {
-            now + GOSSIP_BACKUP_INTERVAL
-        };
-        timers.set_at_latest(
-            Timer::Gossip,
-            next.max(now + GOSSIP_INTERVAL * timers.slowdown()),
-        );
+        let next = self.rate_limit.available_at(1);
+        timers.set_at_latest(Timer::Gossip, next.max(now + GOSSIP_INTERVAL));
     }
 
     /// Returns the next [`GOSSIP_FANOUT`] neighbors, round robin.

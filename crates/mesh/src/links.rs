@@ -75,8 +75,8 @@ pub(crate) struct Links {
     backoffs: BTreeMap<MemberKey, Backoff>,
     last_number: u32,
     dials: PerSecond,
-    /// How many more permits a dial takes, because this member runs late.
-    surcharge: usize,
+    /// The permits that a dial takes at least, because this member runs late.
+    slowdown: usize,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -92,7 +92,7 @@ impl Links {
             dialing: BTreeMap::new(),
             backoffs: BTreeMap::new(),
             last_number: 0,
-            surcharge: 0,
+            slowdown: 1,
             dials: PerSecond::new(now, DIALS_PER_SECOND, DIAL_BURST.into()),
         }
     }
@@ -295,13 +295,13 @@ impl Links {
     /// A dial costs more at worse `health`. A member that is short of CPU misses probes, each miss
     /// causes dials to other observers, and their handshakes would cause more misses.
     pub(crate) fn take_dial(&mut self, now: Moment, health: Health) -> bool {
-        let cost = 1 + usize::from(health.score()).max(self.surcharge);
+        let cost = self.slowdown.max(1 + usize::from(health.score()));
         self.dials.take(now, cost)
     }
 
     /// Makes dials rarer while timers fire late. Handshakes that wait for the CPU together time out together.
     pub(crate) fn set_slowdown(&mut self, slowdown: u32) {
-        self.surcharge = slowdown.min(DIAL_BURST).saturating_sub(2) as usize;
+        self.slowdown = slowdown.min(DIAL_BURST) as usize;
     }
 
     /// Returns when the peer's backoff ends.
@@ -316,13 +316,6 @@ impl Links {
         self.backoffs
             .get(&peer)
             .map_or(0, |backoff| backoff.failures)
-    }
-
-    /// Ends the peer's backoff at `latest`, unless it ends earlier.
-    pub(crate) fn limit_backoff(&mut self, peer: MemberKey, latest: Moment) {
-        if let Some(backoff) = self.backoffs.get_mut(&peer) {
-            backoff.retry_at = backoff.retry_at.min(latest);
-        }
     }
 
     pub(crate) fn reset_backoff(&mut self, peer: MemberKey) {

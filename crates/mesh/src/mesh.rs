@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use swimlet_protocol::frame::ProbeOutcome;
-use swimlet_protocol::{Frame, MemberKey, MemberState, Moment, Role};
+use swimlet_protocol::{Delay, Frame, MemberKey, MemberState, Moment, Role};
 
 use crate::anti_entropy::AntiEntropy;
 use crate::api::{Config, Event, Input, Output};
@@ -275,11 +275,16 @@ impl Mesh {
         self.prober.health().score()
     }
 
-    /// Returns the factor by which work that can wait should slow down, because this member's timers fire
-    /// late. It is 1 while they are on time, and grows by one for every 25 ms, up to 41.
+    /// Returns how late this member's timers have fired.
+    #[must_use]
+    pub const fn delay(&self) -> Delay {
+        self.rt.timers.delay()
+    }
+
+    /// Returns [`Delay::slowdown`].
     #[must_use]
     pub fn slowdown(&self) -> u32 {
-        self.rt.timers.slowdown()
+        self.delay().slowdown()
     }
 
     /// Returns whether the member needs its seeds: it has not joined yet, knows no live

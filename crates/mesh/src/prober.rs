@@ -19,7 +19,7 @@ pub(crate) use self::target::Requester;
 use self::target::{OpenProbe, Target};
 use crate::constants::{
     DEAF_AFTER, ESCALATION_INTERVAL_MAX, HOME_MISSES_MAX, MISSING_INTERVAL, NEVER_REACHED_AFTER,
-    PROBE_TIMEOUT, REPAIR_DELAY,
+    REPAIR_DELAY,
 };
 use crate::health::Health;
 use crate::links::Links;
@@ -41,8 +41,6 @@ pub(crate) struct Prober {
     health: Health,
     /// When the last packet arrived from any peer.
     received_at: Moment,
-    /// Until when missed probes may stem from an outage in which no packet arrived at all.
-    recovering_until: Moment,
     switches: Switches,
 }
 
@@ -95,7 +93,6 @@ impl Prober {
             deferred_requests: BTreeMap::new(),
             health: Health::default(),
             received_at: now,
-            recovering_until: now,
             switches: Switches::default(),
         }
     }
@@ -115,10 +112,7 @@ impl Prober {
         }
     }
 
-    pub(crate) fn on_packet(&mut self, now: Moment) {
-        if now.since(self.received_at) > DEAF_AFTER * 2 {
-            self.recovering_until = now + MISSING_INTERVAL + self.health.scale(PROBE_TIMEOUT);
-        }
+    pub(crate) const fn on_packet(&mut self, now: Moment) {
         self.received_at = now;
     }
 

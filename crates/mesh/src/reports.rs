@@ -11,8 +11,7 @@ use swimlet_protocol::{MemberKey, MemberState, Moment};
 use self::outbox::{Order, Outbox, Received};
 use crate::api::Event;
 use crate::constants::{
-    ACCUSATIONS_INTERVAL, CLAIM_AGE_MAX, CLAIM_BATCH, CLAIM_ORDER_SLACK, CLAIM_RETRY, RELAY_MAX,
-    REPORT_BATCH,
+    CLAIM_AGE_MAX, CLAIM_BATCH, CLAIM_ORDER_SLACK, CLAIM_RETRY, RELAY_MAX, REPORT_BATCH,
 };
 use crate::links::Links;
 use crate::local::Local;
@@ -30,8 +29,6 @@ pub(crate) struct Reports {
     received: BTreeMap<(MemberKey, MemberKey), Received>,
     /// When each member last raised its incarnation, kept for the lifetime of a claim.
     refuted: BTreeMap<MemberKey, Moment>,
-    /// The earliest time for the next batch of accusations.
-    next_accusations: Moment,
 }
 
 /// What an incoming claim means for the suspicion of its subject.
@@ -61,17 +58,8 @@ impl Reports {
         delay: Duration,
         timers: &mut Timers,
     ) {
-        self.schedule(&claim, now + delay, timers);
+        timers.set_at_latest(Timer::Reports, now + delay);
         self.outbox.claim(now, claim);
-    }
-
-    /// A retraction is a sign of life, so only an accusation waits for [`ACCUSATIONS_INTERVAL`].
-    fn schedule(&self, claim: &Claim, at: Moment, timers: &mut Timers) {
-        let at = match claim.finding {
-            Finding::Answered => at,
-            Finding::Missed { .. } => at.max(self.next_accusations),
-        };
-        timers.set_at_latest(Timer::Reports, at);
     }
 
     /// Queues this member's self-report. The caller then [sends](Self::send) it.
@@ -81,7 +69,7 @@ impl Reports {
 
     /// Queues an agent's claim for the other aggregators.
     pub(crate) fn relay_claim(&mut self, now: Moment, claim: Claim, timers: &mut Timers) {
-        self.schedule(&claim, now + CLAIM_BATCH, timers);
+        timers.set_at_latest(Timer::Reports, now + CLAIM_BATCH);
         self.outbox.relay(now, claim);
     }
 
@@ -129,9 +117,6 @@ impl Reports {
             return;
         };
         let (claims, count) = self.outbox.take_claims(now);
-        if count > 0 {
-            self.next_accusations = now + ACCUSATIONS_INTERVAL;
-        }
         let reports = self.outbox.take_reports(now);
         rt.stats.claims_sent += (count * targets.len()) as u64;
         let report_targets = if local.is_aggregator() {

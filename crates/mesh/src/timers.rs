@@ -2,12 +2,9 @@
 
 use std::time::Duration;
 
-use swimlet_protocol::{MemberKey, Moment};
+use swimlet_protocol::{Delay, MemberKey, Moment};
 
-use crate::constants::{
-    LATENESS_FADES, LATENESS_PATIENCE, PULSE_INTERVAL, SLOWDOWN_STEP, SUSPENDED_AFTER,
-    SWEEP_INTERVAL,
-};
+use crate::constants::{PULSE_INTERVAL, SUSPENDED_AFTER, SWEEP_INTERVAL};
 
 /// A timer. Each value is set at most once, so the member table bounds the queue. Timers that are
 /// due at the same time fire in this order.
@@ -56,9 +53,7 @@ pub(crate) struct Timers {
     next: Option<(Moment, Timer)>,
     /// A wake-up without a timer, which reveals a pause of an idle process.
     pulse: Moment,
-    /// The longest delay of a recent wake-up. It fades by [`LATENESS_FADES`].
-    lateness: Duration,
-    woken_at: Moment,
+    delay: Delay,
 }
 
 impl Timers {
@@ -67,8 +62,7 @@ impl Timers {
             set: Vec::new(),
             next: None,
             pulse: now + PULSE_INTERVAL,
-            lateness: Duration::ZERO,
-            woken_at: now,
+            delay: Delay::new(now),
         }
     }
 
@@ -140,22 +134,12 @@ impl Timers {
         let late = self
             .next_wake()
             .map_or(Duration::ZERO, |due| now.since(due));
-        let faded = self
-            .lateness
-            .saturating_sub(now.since(self.woken_at) / LATENESS_FADES);
-        self.lateness = late.min(SUSPENDED_AFTER).max(faded);
-        self.woken_at = now;
+        self.delay.record(now, late);
         self.on_running(now);
     }
 
-    /// Returns how much longer this member waits for an answer, because it runs late itself.
-    pub(crate) fn patience(&self) -> Duration {
-        self.lateness * LATENESS_PATIENCE
-    }
-
-    /// Returns the factor by which gossip and repair slow down: 1 while timers fire on time.
-    pub(crate) fn slowdown(&self) -> u32 {
-        1 + millis(self.lateness) / millis(SLOWDOWN_STEP)
+    pub(crate) const fn delay(&self) -> Delay {
+        self.delay
     }
 
     /// Records that the process is running.

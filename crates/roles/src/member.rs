@@ -302,7 +302,7 @@ impl Member {
     }
 
     fn dial_for_unsent(&mut self, now: Moment) {
-        for peer in self.unsent.take_dials(now, self.mesh.slowdown()) {
+        for peer in self.unsent.take_dials(now, self.mesh.delay()) {
             let Some(known) = self.mesh.member(peer) else {
                 self.unsent.discard(peer);
                 continue;

@@ -7,8 +7,8 @@ use swimlet_protocol::frame::{NEWS_MAX, News, Update};
 use swimlet_protocol::{Frame, MemberKey, Moment};
 
 use crate::constants::{
-    BROADCAST_INTERVAL_MAX, CHANGES_AT_ONCE, JOINS_AT_ONCE, NEWS_BYTES, NEWS_QUEUE_MAX,
-    SLICE_FRAMES, SLICE_INTERVAL, WORDS_AGAIN, WORDS_AGAIN_MAX, WORDS_INTERVAL,
+    CHANGES_AT_ONCE, JOINS_AT_ONCE, NEWS_BYTES, NEWS_QUEUE_MAX, SLICE_FRAMES, SLICE_INTERVAL,
+    WORDS_AGAIN, WORDS_AGAIN_MAX, WORDS_INTERVAL,
 };
 use crate::links::Links;
 use crate::runtime::Runtime;
@@ -36,11 +36,6 @@ pub(crate) struct Broadcasts {
 impl Broadcasts {
     pub(crate) const fn dropped(&self) -> u64 {
         self.dropped
-    }
-
-    /// Returns whether more state changes wait than the next batch takes.
-    pub(crate) fn has_backlog(&self) -> bool {
-        self.unsent.len() > CHANGES_AT_ONCE
     }
 
     /// Queues a state change, replacing an older one about the same member.
@@ -74,10 +69,9 @@ impl Broadcasts {
     /// Handles [`Timer::Broadcast`]: sends one slice of a batch, so that thousands of links do not stall
     /// the process.
     pub(crate) fn send(&mut self, now: Moment, links: &Links, rt: &mut Runtime) {
-        let slowdown = rt.timers.slowdown();
         if self.in_progress.is_empty() {
             self.begin_batch(now, links);
-            self.next_batch = now + (WORDS_INTERVAL * slowdown).min(BROADCAST_INTERVAL_MAX);
+            self.next_batch = now + WORDS_INTERVAL;
         }
         let mut sent = 0;
         while sent < SLICE_FRAMES
@@ -95,8 +89,7 @@ impl Broadcasts {
         if self.in_progress.is_empty() {
             self.schedule_batch(now, &mut rt.timers);
         } else {
-            rt.timers
-                .set(Timer::Broadcast, now + SLICE_INTERVAL * slowdown);
+            rt.timers.set(Timer::Broadcast, now + SLICE_INTERVAL);
         }
     }
 

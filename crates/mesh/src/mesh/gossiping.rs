@@ -71,16 +71,8 @@ impl Mesh {
                     .push_join(now, about, update, &mut self.rt.timers);
             }
         } else if !self.home_answers() {
-            self.spread_by_gossip(now, about, update);
+            self.gossip.push(now, about, update, &mut self.rt.timers);
         }
-    }
-
-    /// Gossips an update. While an aggregator's broadcasts arrive, it mostly travels on probes and acks.
-    pub(super) fn spread_by_gossip(&mut self, now: Moment, about: MemberKey, update: Update) {
-        if !self.local.is_aggregator() && !self.home_answers() {
-            self.gossip.hurry(now);
-        }
-        self.gossip.push(now, about, update, &mut self.rt.timers);
     }
 
     fn home_answers(&self) -> bool {
@@ -102,7 +94,7 @@ impl Mesh {
                 return;
             }
         }
-        self.spread_by_gossip(now, key, update);
+        self.gossip.push(now, key, update, &mut self.rt.timers);
     }
 
     /// Sends a member the state that the table has for it, so that it can refute that.

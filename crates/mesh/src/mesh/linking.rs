@@ -9,8 +9,7 @@ use swimlet_protocol::{Identity, MemberKey, MemberState, Moment, Role};
 use super::Mesh;
 use crate::api::Output;
 use crate::constants::{
-    AGGREGATOR_DIAL_RETRY_MAX, DIAL_YIELD, FAR_REPAIR_DELAY, HINT_TRIES, RANDOM_FAR,
-    RANDOM_INTERVAL, REPAIR_DELAY,
+    DIAL_YIELD, FAR_REPAIR_DELAY, HINT_TRIES, RANDOM_FAR, RANDOM_INTERVAL, REPAIR_DELAY,
 };
 use crate::prober::WantedLink;
 use crate::timers::Timer;
@@ -81,10 +80,6 @@ impl Mesh {
             return;
         }
         self.links.on_down(now, peer);
-        if self.local.is_aggregator() && self.is_aggregator(peer) {
-            self.links
-                .limit_backoff(peer, now + AGGREGATOR_DIAL_RETRY_MAX);
-        }
         self.prober.on_dial_failed(peer);
         self.home.on_failure(now, peer, &mut self.rt.timers);
         if self.links.failures(peer) >= HINT_TRIES {

@@ -481,7 +481,7 @@ impl Mesh {
                 record,
                 incarnation,
             };
-            self.spread_by_gossip(now, key, update);
+            self.gossip.push(now, key, update, &mut self.rt.timers);
         }
     }
 

@@ -101,7 +101,7 @@ impl Mesh {
         // An observer that reaches the subject replies within this time.
         self.rt.timers.set(
             Timer::Accuse(subject),
-            now + REACHED_GRACE + self.rt.timers.patience(),
+            now + REACHED_GRACE + self.rt.timers.delay().patience(),
         );
     }
 

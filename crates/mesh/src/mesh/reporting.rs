@@ -33,10 +33,10 @@ impl Mesh {
     pub(super) fn accuse_unreached(&mut self, now: Moment) {
         for unreached in self.prober.take_unreached(now) {
             let subject = unreached.subject;
-            // A member that is short of CPU postpones its dials, and lets them time out.
+            // A member that is short of CPU postpones its dials.
             let was_tried =
                 self.links.is_up(subject) || self.links.failures(subject) >= DIALS_TRIED_MIN;
-            if !was_tried || self.slowdown() > 2 {
+            if !was_tried {
                 continue;
             }
             // A path that never worked proves nothing against a member that answers others.

@@ -76,7 +76,8 @@ impl Mesh {
         if self.local.refute(now, accused_at, &mut self.rt) {
             self.prober.worsen_health();
             let update = self.local.announcement();
-            self.spread_by_gossip(now, self.local.key(), update.clone());
+            self.gossip
+                .push(now, self.local.key(), update.clone(), &mut self.rt.timers);
             send_to(
                 &self.links.peers().collect::<Vec<_>>(),
                 vec![update],

@@ -70,20 +70,8 @@ impl Mesh {
         let members = if from.cluster == *self.local.cluster() && request.record.belongs_to(from) {
             let peer = from.key();
             self.apply_record(now, peer, peer, request.record.clone(), request.incarnation);
-            if !request.ranges.is_empty() && self.broadcasts.has_backlog() {
-                // Every agent's table differs until the broadcasts are out.
-                self.rt.stats.syncs_deferred += 1;
-                Vec::new()
-            } else {
-                self.anti_entropy.respond(
-                    now,
-                    peer,
-                    request,
-                    &self.local,
-                    &self.table,
-                    &mut self.rt,
-                )
-            }
+            self.anti_entropy
+                .respond(now, peer, request, &self.local, &self.table, &mut self.rt)
         } else {
             self.rt.stats.dropped_role += 1;
             Vec::new()

@@ -82,17 +82,11 @@ impl Prober {
         table: &Table,
         rt: &mut Runtime,
     ) {
-        let is_one_of_many = self.others_missing(subject) > 0;
-        // Most of a mass failure is Down before a new link or an aggregator could help.
-        let is_recent = |target: &Target| {
-            target.has_answered && target.silent(now) < ESCALATION_INTERVAL_MAX / 2
-        };
-        let uses_only_links =
-            self.has(subject, Target::is_late) || (is_one_of_many && self.has(subject, is_recent));
+        let is_only_late = self.has(subject, Target::is_late);
         let mut others = table.live_observers_of(subject, self.me);
         for &aggregator in table.aggregators() {
             // Most aggregators would have to dial the subject.
-            if !uses_only_links && links.is_up(aggregator) && !others.contains(&aggregator) {
+            if !is_only_late && links.is_up(aggregator) && !others.contains(&aggregator) {
                 others.push(aggregator);
             }
         }
@@ -102,15 +96,14 @@ impl Prober {
             others.into_iter().partition(|&key| links.is_up(key));
         unlinked.shuffle(&mut rt.rng);
 
-        let dials = match (uses_only_links, is_one_of_many) {
-            (true, _) => 0,
-            (false, true) => usize::from(linked.len() < ASK_LINKS_MIN),
-            (false, false) => ASK_LINKS_MIN.saturating_sub(linked.len()),
+        let dials = if is_only_late {
+            0
+        } else {
+            ASK_LINKS_MIN.saturating_sub(linked.len())
         };
         // If it never answered, a policy may block most paths, and any one peer can vouch for it.
         let uses_all_helpers = |target: &Target| {
-            !target.has_answered
-                || (!is_one_of_many && (ASK_ALL_FROM..=ASK_ALL_MISSES).contains(&target.misses))
+            !target.has_answered || (ASK_ALL_FROM..=ASK_ALL_MISSES).contains(&target.misses)
         };
         if let Some(target) = self
             .targets
@@ -137,7 +130,7 @@ impl Prober {
             target.request_count = linked.len();
             target.reply_count = 0;
         }
-        let wait = self.health.scale(PROBE_TIMEOUT) + ASK_GRACE + rt.timers.patience();
+        let wait = self.health.scale(PROBE_TIMEOUT) + ASK_GRACE + rt.timers.delay().patience();
         rt.timers.set(Timer::IndirectTimeout(subject), now + wait);
         for peer in linked {
             self.send_request(peer, subject, silent, rt);
@@ -315,8 +308,7 @@ impl Prober {
         }
         // In a mesh of two, no other peer could have sent a packet.
         let can_detect_isolation = self.switches.local_health && table.mesh_size() > 2;
-        // After an outage of its own, a member first gives every subject one more probe.
-        let cut_off = self.received_at <= first + PROBE_TIMEOUT || now < self.recovering_until;
+        let cut_off = self.received_at <= first + PROBE_TIMEOUT;
         if can_detect_isolation && (cut_off || self.misses_most_alone(now, suspicions)) {
             rt.stats.misses_withheld += 1;
             return None;

@@ -197,7 +197,7 @@ impl Target {
         };
         timers.set(
             Timer::Timeout(peer),
-            now + health.scale(timeout) + timers.patience(),
+            now + health.scale(timeout) + timers.delay().patience(),
         );
     }
 

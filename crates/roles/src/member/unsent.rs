@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use swimlet_protocol::{Frame, MemberKey, Moment};
+use swimlet_protocol::{Delay, Frame, MemberKey, Moment};
 
 /// The maximum number of peers with a frame waiting for a link; it equals the dial queue of an
 /// aggregator's transport. Only the newest frame per peer is kept, because older verification
@@ -16,8 +16,6 @@ pub const UNSENT_AGE_MAX: Duration = Duration::from_secs(2);
 const DIALS_AT_ONCE: usize = 8;
 /// The pause after those, while the process runs on time. A quorum check is linked within 0.1 s.
 const DIAL_INTERVAL: Duration = Duration::from_millis(5);
-/// The longest such pause, however late the process runs.
-const DIAL_INTERVAL_MAX: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
 pub(super) struct Unsent {
@@ -55,9 +53,9 @@ impl Unsent {
 
     /// Returns the peers to dial now. Hundreds of handshakes at once would stall a process that is short of
     /// CPU, and then time out together.
-    pub(super) fn take_dials(&mut self, now: Moment, slowdown: u32) -> Vec<MemberKey> {
+    pub(super) fn take_dials(&mut self, now: Moment, delay: Delay) -> Vec<MemberKey> {
         if now >= self.next_dials {
-            self.next_dials = now + (DIAL_INTERVAL * slowdown.pow(2)).min(DIAL_INTERVAL_MAX);
+            self.next_dials = now + DIAL_INTERVAL + delay.pause();
             self.dials_left = DIALS_AT_ONCE;
         }
         let mut peers = Vec::new();

@@ -331,21 +331,3 @@ fn a_recovery_sync_does_not_report_an_older_generation_as_down() {
     });
     assert_eq!(reported, [false, true]);
 }
-
-/// Until then, the standby relays no report to the leader.
-#[test]
-fn aggregators_link_again_soon_after_many_failed_dials() {
-    for outage in 20..29 {
-        let mut net = Net::formed(23, 2, 12);
-        net.partition(&[0], &[1]);
-        for (node, other) in [(0, 1), (1, 0)] {
-            let peer = net.key(other);
-            net.input(node, Input::LinkDown { peer });
-        }
-        net.run(outage * SECOND);
-        let is_linked = |net: &Net| net.nodes[0].mesh.links.is_up(net.key(1));
-        assert!(!is_linked(&net));
-        net.blocked.clear();
-        assert!(net.run_until(6 * SECOND, is_linked), "{outage}");
-    }
-}
