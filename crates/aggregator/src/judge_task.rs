@@ -225,6 +225,7 @@ impl JudgeTask {
         let now = self.clock.now();
         if now >= self.next_gauges {
             self.next_gauges = now + GAUGES_EVERY;
+            metrics::gauge!(catalogue::LATE_RATIO).set(self.member.delay().late_ratio());
             view::export_verdicts(self.aggregator.judge());
             view::export_unreported_and_transient(self.aggregator.judge());
             view::export_client_stats(self.kube.stats());
@@ -264,6 +265,8 @@ impl JudgeTask {
         };
         self.aggregator
             .set_request_backlog(self.kube.has_request_backlog());
+        self.aggregator
+            .record_delay(self.clock.now(), self.member.delay().recent());
         self.aggregator.handle(self.clock.now(), input);
         if let Some(name) = rerouted {
             self.copy_routes(&name);

@@ -11,7 +11,7 @@ use std::time::Duration;
 use swimlet_mesh::Input as MeshInput;
 use swimlet_protocol::frame::PortAnswer;
 use swimlet_protocol::member::MemberRecord;
-use swimlet_protocol::{ClusterId, Frame, MemberKey, MemberState, Moment, NodeName, Role};
+use swimlet_protocol::{ClusterId, Delay, Frame, MemberKey, MemberState, Moment, NodeName, Role};
 use swimlet_roles::member::{Event, Input, Member, Output};
 use swimlet_telemetry::Clock;
 use swimlet_transport::runtime::sleep_until;
@@ -69,6 +69,7 @@ pub(crate) struct Driver {
     links: EventReceiver,
     found: Option<mpsc::Receiver<Vec<SocketAddr>>>,
     needs_seeds: watch::Sender<bool>,
+    delay: watch::Sender<Delay>,
     commands: mpsc::Receiver<Command>,
     outbox: Outbox,
     /// The kubelet port checks in flight. The verifier limits their number.
@@ -125,10 +126,12 @@ impl Driver {
             None => Member::new(now, config),
             Some(shared) => Member::sharing(now, config, &shared.names),
         };
+        let delay = watch::Sender::default();
         let handle = Handle {
             me: member.key(),
             clock: setup.clock,
             commands,
+            delay: delay.subscribe(),
         };
         let driver = Self {
             member,
@@ -139,6 +142,7 @@ impl Driver {
             links,
             found: Some(setup.found),
             needs_seeds: setup.needs_seeds,
+            delay,
             commands: commands_receiver,
             outbox,
             checks: JoinSet::new(),
@@ -209,6 +213,7 @@ impl Driver {
             self.on_command(command);
         }
         self.feed(Input::Wake);
+        self.delay.send_replace(self.member.mesh().delay());
     }
 
     fn feed(&mut self, input: Input) {

@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use swimlet_mesh::Stats;
-use swimlet_protocol::{MemberKey, MemberRecord, Role};
+use swimlet_protocol::{Delay, MemberKey, MemberRecord, Role};
 use swimlet_roles::member::Input;
 use swimlet_telemetry::Clock;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use swimlet_api::v1::Member;
 
@@ -22,6 +22,7 @@ pub struct Handle {
     pub(super) me: MemberKey,
     pub(super) clock: Clock,
     pub(super) commands: mpsc::Sender<Command>,
+    pub(super) delay: watch::Receiver<Delay>,
 }
 
 /// An input or a query for the driver.
@@ -46,6 +47,11 @@ impl Handle {
     /// Returns the clock of this member's timestamps.
     pub const fn clock(&self) -> Clock {
         self.clock
+    }
+
+    /// Returns how late the member's timers have fired, without waiting for the driver.
+    pub fn delay(&self) -> Delay {
+        *self.delay.borrow()
     }
 
     /// Sends one input to the member.
@@ -124,6 +130,7 @@ mod tests {
             me: MemberKey(1),
             clock: Clock::start(),
             commands,
+            delay: watch::Sender::default().subscribe(),
         };
         let input = |index: u64| Input::Observers {
             subject: MemberKey(index),

@@ -168,6 +168,8 @@ impl Aggregator {
     /// If the call is so late that the process must have been paused ([`Self::is_late`]), the judge
     /// learns of the pause first.
     pub fn handle(&mut self, now: Moment, input: Input) {
+        // The member may run on another thread, and not have noticed this delay yet.
+        self.record_delay(now, now.since(self.next_wake()));
         self.detect_pause(now);
         match input {
             Input::Member(event) => self.on_event(now, event),
@@ -198,6 +200,11 @@ impl Aggregator {
     /// Like [`Judge::set_in_tree_grace`].
     pub const fn set_in_tree_grace(&mut self, grace: Option<Duration>) {
         self.judge.set_in_tree_grace(grace);
+    }
+
+    /// Like [`Judge::record_delay`]. Pass the recent delay of this aggregator's member before each input.
+    pub fn record_delay(&mut self, now: Moment, late: Duration) {
+        self.judge.record_delay(now, late);
     }
 
     /// Like [`Judge::set_request_backlog`].

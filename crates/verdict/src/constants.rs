@@ -395,8 +395,8 @@ pub const TICK_MIN: Duration = Duration::from_millis(50);
 /// The minimum time between two evaluations when few cases are open and one gets what it waits for:
 /// its next round, its verifiers' answers or its Lease. Each mark waits for all three in turn.
 pub const TICK_AWAITED: Duration = Duration::from_millis(10);
-/// The gap between evaluations is also at least this many times the duration of the last one, up to
-/// [`TICK_MIN`]. An answer that clears a node must not queue behind evaluations of 15,000 others.
+/// A factor by which the gap between evaluations once exceeded their duration.
+#[deprecated(note = "the judge no longer uses it")]
 pub const TICK_GAP_FACTOR: u32 = 4;
 /// The maximum number of open cases that counts as few. That many add little to the count of all
 /// nodes that each evaluation makes.
@@ -404,14 +404,8 @@ pub const FEW_CASES_MAX: usize = 100;
 /// The interval between evaluations when no case is open; they check for silent agents and update
 /// the circuit breakers.
 pub const TICK_IDLE: Duration = Duration::from_secs(1);
-/// The number of open cases above which they share the judge's time: rounds and evaluations are then
-/// further apart.
-pub(crate) const CROWDED_ABOVE: usize = 16;
-/// The interval between evaluations of so many cases. An overloaded judge doubles it, and a Lease read
-/// still stays fresh for two of them.
-pub(crate) const TICK_CROWDED: Duration = Duration::from_millis(200);
-/// The number of agents that are polled while no mark needs the quorum check, to time their replies.
-pub(crate) const PACE_SAMPLE: usize = 4;
+/// The number of undecided cases above which each gets only the rounds that its mark needs.
+pub(crate) const MANY_CASES: usize = 16;
 /// Rounds due within this time go out together, so that cases share datagrams.
 pub const ROUND_SLACK: Duration = Duration::from_millis(150);
 

@@ -22,13 +22,13 @@ mod updates;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swimlet_protocol::{Moment, NodeName};
+use swimlet_protocol::{Delay, Moment, NodeName};
 
 use crate::api::Api;
 use crate::api_hosts::ApiHosts;
 use crate::breakers::Breakers;
 use crate::config::Config;
-use crate::constants::{CROWDED_ABOVE, UNREPORTED_AFTER};
+use crate::constants::{MANY_CASES, UNREPORTED_AFTER};
 use crate::echo_health::EchoHealth;
 use crate::input::{Input, SeenShare};
 use crate::leadership::Leadership;
@@ -134,6 +134,7 @@ pub struct Judge {
     resumed_at: Option<Moment>,
 
     scheduler: Scheduler,
+    delay: Delay,
     outbox: Outbox,
     /// The counters that no part owns.
     stats: Stats,
@@ -171,6 +172,7 @@ impl Judge {
             started_at: now,
             resumed_at: None,
             scheduler: Scheduler::new(now),
+            delay: Delay::default(),
             outbox: Outbox::default(),
             stats: Stats::default(),
             silences: Silences::new(now),
@@ -326,11 +328,17 @@ impl Judge {
         self.census.seen
     }
 
-    /// Whether so many cases are open that throughput matters more than the latency of one.
+    /// Records that this process runs `late`. For a while, the judge then verifies fewer cases in a second, and
+    /// evaluates them less often.
+    pub fn record_delay(&mut self, now: Moment, late: Duration) {
+        self.delay.record(now, late);
+    }
+
+    /// Whether more than 16 cases are open.
     #[must_use]
     #[deprecated(note = "the aggregator no longer uses it")]
     pub const fn has_many_cases(&self) -> bool {
-        self.census.open > CROWDED_ABOVE
+        self.census.open > MANY_CASES
     }
 
     /// Returns a snapshot of the judge's counters and gauges.

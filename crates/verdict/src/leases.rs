@@ -18,8 +18,6 @@ use crate::state::Node;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LeaseReads {
     in_flight: usize,
-    /// The part of [`LEASE_READS_MAX`] that periodic reads may not use.
-    reserved: usize,
     /// The number of nodes without an agent, which only the fallback monitors.
     fallback_nodes: u32,
     /// The reads that the fallback may still request before the next sweep.
@@ -40,10 +38,15 @@ impl LeaseReads {
         if node.is_marked() || !node.heartbeats.read_is_due(now, interval) {
             return false;
         }
+        // The periodic reads of many waiting cases must not take every turn from a case that is about to be marked.
         let is_first = node.heartbeats.read_is_due(now, Duration::MAX);
         let is_periodic = !is_first && interval > LEASE_FRESH;
-        let reserved = if is_periodic { self.reserved } else { 0 };
-        if self.in_flight + reserved >= LEASE_READS_MAX {
+        let limit = if is_periodic {
+            LEASE_READS_MAX / 2
+        } else {
+            LEASE_READS_MAX
+        };
+        if self.in_flight >= limit {
             self.postponed += 1;
             return false;
         }
@@ -80,17 +83,6 @@ impl LeaseReads {
         let requested = self.request(now, node, interval, outbox);
         self.fallback_budget -= u32::from(requested);
         requested
-    }
-
-    /// Keeps up to three quarters of the reads for marks while the judge is overloaded. Its ticks are then
-    /// rare, and the periodic reads of the cases that wait would take every turn.
-    pub(crate) fn set_slowdown(&mut self, slowdown: u32) {
-        let periodic = LEASE_READS_MAX / slowdown as usize;
-        self.reserved = LEASE_READS_MAX - periodic.max(HEARTBEAT_READS_MAX);
-    }
-
-    pub(crate) const fn are_at_limit(&self) -> bool {
-        self.in_flight >= LEASE_READS_MAX
     }
 
     /// Gives the fallback its budget for the next second.

@@ -6,7 +6,7 @@ use swimlet_protocol::{Moment, NodeName, RateLimiter, Zone};
 
 use crate::constants::{
     API_SERVER_LOST_FOR, ASK_AGAIN_AFTER, ASK_GAP_MIN, CONTROL_BURST, CONTROL_INTERVAL,
-    CONTROLS_UNANSWERED_MAX, CROWDED_ABOVE, ECHO_GAP_MAX, ECHO_WITHIN, HEARD_WITHIN, NODES_MAX,
+    CONTROLS_UNANSWERED_MAX, ECHO_GAP_MAX, ECHO_WITHIN, HEARD_WITHIN, NODES_MAX,
     RENEWAL_SEEN_WITHIN, REQUEST_BURST, REQUEST_INTERVAL, REQUESTS_PER_TICK,
 };
 use crate::echo::Echo;
@@ -250,19 +250,14 @@ fn reason_to_ask(view: &View<'_>, node: &Node) -> Option<Reason> {
     let waited = |gap| !asked_at.is_younger(view.now, gap);
     match view.missed_since(node) {
         Some(since) if waited(ASK_GAP_MIN) && !asked_at.is_after(since) => Some(Reason::NewSilence),
-        Some(_) if waited(ASK_GAP_MIN) && retries_early(view, node) => Some(Reason::Again),
+        // The request may have timed out in the etcd election that its node's failure caused.
+        Some(_) if waited(ASK_GAP_MIN) && node.requests.has_failed_once() => Some(Reason::Again),
         _ if !waited(ASK_AGAIN_AFTER) => None,
         // After an API outage, every node's checks need a moment to pass again.
         None if view.now.since(view.api.working_since()) < ECHO_GAP_MAX => None,
         None if view.breakers.shared_cause().is_some() => Some(Reason::SharedCause),
         _ => Some(Reason::Again),
     }
-}
-
-/// A request may have timed out in the etcd election that its node's failure caused, so it gets one early
-/// retry. Among many cases, an overloaded API server is the likelier cause.
-fn retries_early(view: &View<'_>, node: &Node) -> bool {
-    node.requests.has_failed_once() && view.census.undecided <= CROWDED_ABOVE
 }
 
 /// Whether only a heartbeat can show that the kubelet runs, and a mark could follow without one.

@@ -5,12 +5,12 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use swimlet_protocol::frame::{SUBJECTS_MAX, VerifySubject};
-use swimlet_protocol::{MemberKey, Moment};
+use swimlet_protocol::{Delay, MemberKey, Moment};
 
 use crate::constants::{
-    ALL_LEFT_WITHIN, ANSWER_WITHIN, ASKS_MAX, CASES_PER_ROUND_MAX, CROWDED_ABOVE,
-    DIRECT_CHECK_INTERVAL, FAST_ROUNDS_FOR, FEW_CASES_MAX, HOST_MAY_FOLLOW_FOR,
-    LEFT_CHECK_INTERVAL, PACE_SAMPLE, QUORUM_CHECK_EVERY, ROUND_SLACK, ROUNDS_KEPT,
+    ALL_LEFT_WITHIN, ANSWER_WITHIN, ASKS_MAX, CASES_PER_ROUND_MAX, DIRECT_CHECK_INTERVAL,
+    FAST_ROUNDS_FOR, FEW_CASES_MAX, HOST_MAY_FOLLOW_FOR, LEFT_CHECK_INTERVAL, MANY_CASES,
+    QUORUM_CHECK_EVERY, ROUND_SLACK, ROUNDS_KEPT,
 };
 use crate::input::AnswerSeen;
 use crate::nodes::{Nodes, Slot};
@@ -88,9 +88,9 @@ impl Rounds {
     }
 
     /// Plans one round for all cases that are due, so that one datagram carries many subjects.
-    pub(crate) fn plan(&self, view: &View<'_>) -> Vec<Planned> {
+    pub(crate) fn plan(&self, view: &View<'_>, delay: Delay) -> Vec<Planned> {
         let turn = self.turn.wrapping_add(1);
-        let mut due = due_cases(view, self.pace.budget(view.world.nodes.len()));
+        let mut due = due_cases(view, self.pace.budget(view.world.nodes.len(), delay));
         // An overloaded verifier skips the last subjects. Cases with the fewest verifiers come
         // first, and the others take turns.
         let start = start_of(turn, due.len());
@@ -158,8 +158,7 @@ impl Rounds {
     }
 
     /// The agents to poll, if a quorum check is due. Checks run while a silent node is verified,
-    /// because most of the cluster must be answering when the node is found silent. Otherwise, many
-    /// open cases have a few agents polled for the [`Pace`].
+    /// because most of the cluster must be answering when the node is found silent.
     pub(crate) fn plan_quorum_check(&self, view: &View<'_>) -> Option<Vec<MemberKey>> {
         let is_at_full_rate = |node: &&Node| {
             node.case.as_ref().is_some_and(|case| {
@@ -175,11 +174,9 @@ impl Rounds {
             .values()
             .filter(is_at_full_rate)
             .any(|node| view.leadership.acts_on(node.name()) && view.silence_began(node).is_some());
-        let count = match (needs_quorum, view.census.open > CROWDED_ABOVE) {
-            (true, _) => usize::MAX,
-            (false, true) => PACE_SAMPLE,
-            (false, false) => return None,
-        };
+        if !needs_quorum {
+            return None;
+        }
         let size = view.census.population();
         // A reply stays fresh for three checks, so it may skip one.
         let has_just_replied = |node: &Node| {
@@ -190,8 +187,7 @@ impl Rounds {
         let polled = |node: &&Node| {
             node.is_alive(view.now) && World::is_sampled(node, size) && !has_just_replied(node)
         };
-
-        let polled = nodes.values().filter(polled).take(count);
+        let polled = nodes.values().filter(polled);
         Some(polled.map(|node| node.seen.key).collect())
     }
 
@@ -202,9 +198,7 @@ impl Rounds {
         agents: &[MemberKey],
         outbox: &mut Outbox,
     ) {
-        // A reply that is only late must not cause another request.
-        let patience = QUORUM_CHECK_EVERY / 2 * u32::from(self.pace.slowdown() > 1);
-        self.next_quorum_check = now + QUORUM_CHECK_EVERY + patience;
+        self.next_quorum_check = now + QUORUM_CHECK_EVERY;
         let round = self.next_id();
         let batch = agents.iter().map(|agent| (*agent, Vec::new())).collect();
         self.send(now, round, batch, outbox);
@@ -254,7 +248,6 @@ impl Rounds {
     /// Returns the request that a verifier has answered; `None` if the reply is unsolicited or late.
     pub(crate) fn complete(
         &mut self,
-        now: Moment,
         round: u32,
         verifier: MemberKey,
         nodes: &mut Nodes,
@@ -264,9 +257,6 @@ impl Rounds {
             return None;
         };
         self.answers += 1;
-        if request.subjects.is_empty() {
-            self.pace.record_reply(now.since(request.sent_at));
-        }
         if let Some(node) = nodes.by_key_mut(verifier) {
             node.contact.record_reply(request.sent_at);
         }
@@ -351,13 +341,7 @@ fn due_cases<'a>(view: &View<'a>, budget: usize) -> Vec<(Slot, &'a Suspicion)> {
             node.name(),
         )
     });
-    // A few cases never wait, not even behind the direct checks of many others.
-    let exempt = match (view.census.open, view.census.undecided) {
-        (..=CROWDED_ABOVE, _) => due.len(),
-        (_, ..=CROWDED_ABOVE) => due.partition_point(|(slot, _)| nodes[*slot].is_undecided()),
-        _ => 0,
-    };
-    due.truncate(budget.min(CASES_PER_ROUND_MAX).max(exempt));
+    due.truncate(budget.min(CASES_PER_ROUND_MAX));
     due
 }
 
@@ -378,7 +362,7 @@ fn round_interval(view: &View<'_>, node: &Node, case: &Suspicion) -> Duration {
 /// needs instead of four.
 fn silent_interval(view: &View<'_>, node: &Node) -> Duration {
     let interval = node.profile.round_interval();
-    if view.census.undecided > CROWDED_ABOVE {
+    if view.census.undecided > MANY_CASES {
         // Twice the interval would pass for a direct check.
         interval * 19 / 10
     } else {
@@ -405,15 +389,10 @@ fn may_go_down_soon(view: &View<'_>, node: &Node) -> bool {
         .contact
         .heard_at()
         .is_within(view.now, HOST_MAY_FOLLOW_FOR);
-    // Many agents that stay away are more likely waiting for their image.
-    let after_leave = match view.census.open {
-        ..=CROWDED_ABOVE => ALL_LEFT_WITHIN,
-        _ => HOST_MAY_FOLLOW_FOR,
-    };
     match node.contact.left_at() {
         _ if node.is_shutting_down() => true,
         // In a rollout, the pod is deleted first.
-        Some(left_at) => view.now.since(left_at) <= after_leave && node.requests.is_askable(),
+        Some(left_at) => view.now.since(left_at) <= ALL_LEFT_WITHIN && node.requests.is_askable(),
         None => just_crashed && view.census.open <= FEW_CASES_MAX,
     }
 }

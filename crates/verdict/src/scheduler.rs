@@ -5,8 +5,7 @@ use std::time::Duration;
 use swimlet_protocol::Moment;
 
 use crate::constants::{
-    FEW_CASES_MAX, LATE_LOOK, LATE_MAX, TICK_AWAITED, TICK_GAP_FACTOR, TICK_IDLE, TICK_MIN,
-    TICK_OPEN,
+    FEW_CASES_MAX, LATE_LOOK, LATE_MAX, TICK_AWAITED, TICK_IDLE, TICK_MIN, TICK_OPEN,
 };
 
 #[derive(Clone, Debug)]
@@ -107,7 +106,7 @@ impl Scheduler {
 
     /// Ends a tick, and schedules the next one as close to `wanted` as the minimum gap allows.
     pub(crate) fn end_tick(&mut self, wanted: Moment, open_cases: usize) {
-        self.next_tick = wanted.max(self.last_tick + self.min_gap(open_cases));
+        self.next_tick = wanted.max(self.last_tick + min_gap(open_cases));
     }
 
     /// Brings the next tick forward, because an input may change a verdict.
@@ -117,19 +116,19 @@ impl Scheduler {
 
     /// Brings the next tick as far forward as possible, because a case was waiting for an input.
     pub(crate) fn tick_for_awaited(&mut self, now: Moment, open_cases: usize) {
-        self.tick_within(now, self.min_gap(open_cases));
-    }
-
-    fn min_gap(&self, open_cases: usize) -> Duration {
-        if open_cases <= FEW_CASES_MAX {
-            (self.tick_took * TICK_GAP_FACTOR).clamp(TICK_AWAITED, TICK_MIN)
-        } else {
-            TICK_MIN
-        }
+        self.tick_within(now, min_gap(open_cases));
     }
 
     fn tick_within(&mut self, now: Moment, gap: Duration) {
         let soonest = (self.last_tick + gap).max(now).max(self.inputs_until);
         self.next_tick = self.next_tick.min(soonest);
+    }
+}
+
+const fn min_gap(open_cases: usize) -> Duration {
+    if open_cases <= FEW_CASES_MAX {
+        TICK_AWAITED
+    } else {
+        TICK_MIN
     }
 }

@@ -13,8 +13,8 @@ pub(crate) use self::marks::{Marks, PodMark, Write, WriteState};
 pub(crate) use self::objections::{CutOff, Objections};
 use crate::config::Profile;
 use crate::constants::{
-    DIRECT_CHECK_INTERVAL, ECHO_WITHIN, GRADED_WITHIN, HEARD_WITHIN, HEARTBEAT_LOOK,
-    LEASE_READ_INTERVAL, SHUTDOWN_STALE_AFTER,
+    ECHO_WITHIN, GRADED_WITHIN, HEARD_WITHIN, HEARTBEAT_LOOK, LEASE_READ_INTERVAL,
+    SHUTDOWN_STALE_AFTER,
 };
 use crate::echo::EchoTrack;
 use crate::heartbeat::HeartbeatTrack;
@@ -192,16 +192,13 @@ impl Node {
         }
     }
 
-    /// While cases compete for rounds, expires those of a case that has waited too long, and cancels the
-    /// round that was planned before a mark.
-    pub(crate) fn review_rounds(&mut self, now: Moment) {
-        let is_undecided = self.is_undecided();
-        match &mut self.case {
-            Some(case) if is_undecided => case.expire_rounds(now),
-            Some(case) if shown_mark(&self.seen).is_some() => {
-                case.slow_down_to(DIRECT_CHECK_INTERVAL)
-            }
-            _ => {}
+    /// Expires the rounds of an undecided case that has waited too long for its turn.
+    pub(crate) fn expire_rounds(&mut self, now: Moment) {
+        if self.case.is_some()
+            && self.is_undecided()
+            && let Some(case) = &mut self.case
+        {
+            case.expire_rounds(now);
         }
     }
 

@@ -369,12 +369,6 @@ impl Suspicion {
         (self.fast_since, self.next_round_at) = (now, now);
     }
 
-    /// Leaves at least `interval` between the latest round and the next.
-    pub(crate) fn slow_down_to(&mut self, interval: Duration) {
-        let earliest = self.rounds.back().map(|round| round.asked_at + interval);
-        self.next_round_at = earliest.at_least(self.next_round_at);
-    }
-
     /// Brings the next round forward to `time`.
     pub(crate) fn verify_by(&mut self, time: Moment) {
         self.next_round_at = self.next_round_at.min(time);

@@ -245,6 +245,7 @@ impl Instance {
             && aggregator.next_wake() <= now
         {
             aggregator.set_lease_holder(client.lease_holder());
+            aggregator.record_delay(now, self.member.mesh().delay().recent());
             aggregator.handle(now, aggregator::Input::Wake);
         }
         if let Some(checks) = &mut self.checks
@@ -277,7 +278,9 @@ impl Instance {
 
     fn feed_aggregator(&mut self, env: &Env, input: aggregator::Input) {
         let now = self.clock.local(env.now());
+        let late = self.member.mesh().delay().recent();
         if let Some(aggregator) = self.aggregator() {
+            aggregator.record_delay(now, late);
             aggregator.handle(now, input);
         }
     }

@@ -35,7 +35,6 @@ impl Judge {
             self.world.nodes[slot].objections.refute_witnesses();
         }
         self.stats.suspensions += 1;
-        self.rounds.pace.record_stall();
         self.resumed_at = Some(self.now);
         for node in self.world.nodes.values_mut() {
             node.resume(self.now, missed);

@@ -248,10 +248,7 @@ impl Judge {
         health: u8,
         answers: &[AnswerSeen],
     ) {
-        let Some(request) = self
-            .rounds
-            .complete(self.now, round, verifier, &mut self.world.nodes)
-        else {
+        let Some(request) = self.rounds.complete(round, verifier, &mut self.world.nodes) else {
             return;
         };
         for answer in answers.iter().take(SUBJECTS_MAX) {

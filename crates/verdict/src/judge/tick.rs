@@ -6,9 +6,8 @@ use swimlet_protocol::{Moment, Zone};
 
 use super::Judge;
 use crate::constants::{
-    ASK_UNHEARD_AFTER, CONTROL_BURST, CROWDED_ABOVE, DIRECT_CHECK_INTERVAL, ECHO_WITHIN,
-    FAST_ROUNDS_FOR, FEW_CASES_MAX, HEARD_WITHIN, SEVERAL, TICK_CROWDED, TICK_IDLE, TICK_MIN,
-    TICK_OPEN,
+    ASK_UNHEARD_AFTER, CONTROL_BURST, DIRECT_CHECK_INTERVAL, ECHO_WITHIN, FAST_ROUNDS_FOR,
+    FEW_CASES_MAX, HEARD_WITHIN, SEVERAL, TICK_IDLE, TICK_OPEN,
 };
 use crate::nodes::Slot;
 use crate::output::{Notice, Output};
@@ -49,14 +48,7 @@ impl Judge {
             next_deadline(&self.view())
         };
         self.scheduler.end_tick(next, self.census.open);
-        if self.census.open > CROWDED_ABOVE {
-            // Only a tick starts Lease reads, and a single crash must not wait for older cases.
-            let is_awaited =
-                self.leases.are_at_limit() || (1..=CROWDED_ABOVE).contains(&self.census.undecided);
-            let gap = if is_awaited { TICK_MIN } else { TICK_CROWDED };
-            let gap = (gap * self.rounds.pace.slowdown()).min(TICK_CROWDED * 2);
-            self.scheduler.postpone(self.now + gap);
-        }
+        self.scheduler.postpone(self.now + self.delay.pause());
     }
 
     /// The work that is done once per second.
@@ -205,16 +197,12 @@ impl Judge {
             }
         }
         self.rounds.expire(now);
-        self.rounds.pace.adjust(now);
-        self.leases.set_slowdown(self.rounds.pace.slowdown());
+        self.rounds.pace.renew(now);
         if (leader && self.census.open > 0) || self.takeover.has_suspects() {
-            if self.census.open > CROWDED_ABOVE {
-                self.world
-                    .nodes
-                    .values_mut()
-                    .for_each(|node| node.review_rounds(now));
+            for node in self.world.nodes.values_mut() {
+                node.expire_rounds(now);
             }
-            let plan = self.rounds.plan(&self.view());
+            let plan = self.rounds.plan(&self.view(), self.delay);
             self.rounds
                 .start(now, &plan, &mut self.world.nodes, &mut self.outbox);
             if let Some(agents) = self.rounds.plan_quorum_check(&self.view()) {

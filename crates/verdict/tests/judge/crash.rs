@@ -61,21 +61,6 @@ fn rounds_and_decisions_do_not_wait_for_the_next_regular_tick() {
     }
 }
 
-/// In a large cluster on a slow machine, ticks must leave time to handle inputs.
-#[test]
-fn a_slow_tick_lengthens_the_gap_to_the_next() {
-    for (took, gap) in [(1, 10), (10, 40), (30, 50)] {
-        let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
-        cluster.kill("n5");
-        let before = cluster.judge.stats().rounds;
-        cluster.run_until(secs(60), |it| it.judge.stats().rounds > before);
-        cluster.judge.worked(millis(took));
-        let (node, read) = (cluster.node_ref("n5"), LeaseRead::Failed);
-        cluster.feed(Input::Lease { node, read });
-        assert_eq!(cluster.judge.next_wake(), Some(cluster.now + millis(gap)));
-    }
-}
-
 /// With one input per tick, echoes and a lost leadership would reach the judge minutes late.
 #[test]
 fn queued_inputs_are_handled_after_a_tick_that_outlasts_its_gap() {

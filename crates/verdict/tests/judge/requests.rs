@@ -188,12 +188,10 @@ fn a_failed_request_does_not_delay_the_mark() {
 }
 
 #[test]
-fn a_failed_request_gets_one_early_retry_unless_many_nodes_have_failed() {
-    for (dead, requests) in [(1, 2), (20, 1)] {
-        let mut cluster = without_leases(60, &["a"]);
-        cluster.denies_requests = true;
-        cluster.update_hosts(40..40 + dead, |host| host.power = false);
-        cluster.run(secs(9));
-        assert_eq!(asked(&cluster, "n40"), requests, "{dead} dead");
-    }
+fn a_failed_request_gets_one_early_retry() {
+    let mut cluster = without_leases(60, &["a"]);
+    cluster.denies_requests = true;
+    cluster.kill("n40");
+    cluster.run(secs(9));
+    assert_eq!(asked(&cluster, "n40"), 2);
 }

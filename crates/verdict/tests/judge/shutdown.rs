@@ -48,20 +48,3 @@ fn the_condition_is_no_announcement_while_the_kubelet_reports_ready() {
     cluster.run(secs(60));
     assert_eq!(cluster.marks("n5"), []);
 }
-
-#[test]
-fn the_hosts_of_many_agents_that_left_are_checked_less_often_after_a_minute() {
-    for (left, expected) in [(2, [true, true]), (20, [true, false])] {
-        let mut cluster = FakeCluster::of(60, &["a"], Profile::Default);
-        for index in 0..left {
-            cluster.leave(&format!("n{}", 30 + index));
-        }
-        let is_checked_often = [10, 30].map(|pause| {
-            cluster.run(secs(pause));
-            let before = cluster.judge.stats().rounds;
-            cluster.run(secs(40));
-            cluster.judge.stats().rounds - before >= 18
-        });
-        assert_eq!(is_checked_often, expected, "{left} left");
-    }
-}

@@ -127,9 +127,9 @@ fn observers_replace_no_round_even_in_a_mass_failure() {
 fn rounds_expire_when_the_next_one_is_long_overdue() {
     let mut scene = verified(&[SILENCE; 3]);
     let due = scene.node.open_case(at(96)).next_round_at();
-    scene.node.review_rounds(due + ANSWER_WITHIN);
+    scene.node.expire_rounds(due + ANSWER_WITHIN);
     assert!(scene.facts().peers.is_witnessed);
-    scene.node.review_rounds(due + ANSWER_WITHIN + ROUND_SLACK);
+    scene.node.expire_rounds(due + ANSWER_WITHIN + ROUND_SLACK);
     assert!(!scene.facts().peers.is_witnessed);
 }
 

@@ -83,16 +83,24 @@ fn only_an_answer_that_closes_a_case_costs_an_early_tick() {
 }
 
 #[test]
-fn an_overloaded_judge_keeps_most_lease_reads_for_marks() {
-    let reads = |slowdown| {
-        let (mut leases, mut outbox) = (LeaseReads::default(), Outbox::default());
-        leases.set_slowdown(slowdown);
-        [LEASE_READ_INTERVAL, LEASE_FRESH].map(|interval| {
-            let mut waiting = Vec::from_iter((0..100).map(node));
-            waiting.iter_mut().for_each(|node| node.read_lease(0, 1));
-            waiting.retain_mut(|node| leases.request(at(10), node, interval, &mut outbox));
-            waiting.len()
-        })
-    };
-    assert_eq!([1, 2, 21].map(reads), [[64, 0], [32, 32], [16, 48]]);
+fn a_late_judge_pauses_between_ticks_even_for_an_awaited_input() {
+    for (late_ms, gap) in [(0, TICK_AWAITED), (100, Duration::from_millis(250))] {
+        let mut judge = crash().judge;
+        judge.record_delay(at(100), Duration::from_millis(late_ms));
+        judge.tick();
+        judge.on_lease(&node(0).seen.node, crate::LeaseRead::None);
+        assert_eq!(judge.next_wake(), Some(at(100) + gap));
+    }
+}
+
+#[test]
+fn periodic_lease_reads_leave_room_for_those_that_marks_wait_for() {
+    let (mut leases, mut outbox) = (LeaseReads::default(), Outbox::default());
+    let reads = [LEASE_READ_INTERVAL, LEASE_FRESH].map(|interval| {
+        let mut waiting = Vec::from_iter((0..100).map(node));
+        waiting.iter_mut().for_each(|node| node.read_lease(0, 1));
+        waiting.retain_mut(|node| leases.request(at(10), node, interval, &mut outbox));
+        waiting.len()
+    });
+    assert_eq!(reads, [32, 32]);
 }
