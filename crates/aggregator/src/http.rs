@@ -61,7 +61,6 @@ pub(crate) struct Sources {
     pub(crate) ca_rotation: watch::Receiver<Option<String>>,
     /// Every setting with its value and its source.
     pub(crate) settings: Value,
-    pub(crate) load: watch::Receiver<Load>,
     pub(crate) live_cache: Arc<LiveCache>,
     pub(crate) networks: Networks,
     pub(crate) recorder: Arc<Mutex<Recorder>>,
@@ -70,7 +69,7 @@ pub(crate) struct Sources {
 }
 
 impl Sources {
-    /// The sources of `aggregator`, with no settings to show, no CA rotation and no measured load.
+    /// The sources of `aggregator`, with no settings to show and no CA rotation.
     pub(crate) fn new(
         aggregator: &Aggregator,
         identity: Identity,
@@ -86,7 +85,6 @@ impl Sources {
             queries: aggregator.queries.clone(),
             ca_rotation: watch::Sender::new(None).subscribe(),
             settings: Value::Object(serde_json::Map::new()),
-            load: watch::Sender::default().subscribe(),
             live_cache: Arc::new(LiveCache::new(aggregator.member.clock())),
             networks,
             recorder: Arc::default(),
@@ -330,7 +328,13 @@ async fn election(State(sources): State<Sources>) -> Response {
 
 /// Needs neither the judge nor the member, which may be too busy to answer.
 async fn load(State(sources): State<Sources>) -> Json<Load> {
-    Json(*sources.load.borrow())
+    /// One thread that exhausts a limit of 500m is late for 30% of the time. The alert
+    /// `SwimletLeaderOverloaded` has the same threshold.
+    const OVERLOADED_ABOVE: f64 = 0.25;
+    let mut load = Load::default();
+    load.late_ratio = sources.member.delay().late_ratio();
+    load.overloaded = load.late_ratio > OVERLOADED_ABOVE;
+    Json(load)
 }
 
 async fn reverts(State(sources): State<Sources>) -> Response {

@@ -17,7 +17,6 @@ mod incident_report;
 mod incidents;
 mod judge_task;
 mod live;
-mod load;
 mod log;
 mod network;
 mod overdue;
@@ -202,7 +201,6 @@ pub async fn run(
     let sources = http::Sources {
         ca_rotation,
         settings,
-        load: load::start(&mut tasks),
         ledger: cleaner_trust.zip(config.cleaner_port).map(|(trust, port)| {
             connections::start(&aggregator, trust, port.get(), client, &mut tasks)
         }),

@@ -17,6 +17,7 @@ pub(super) fn export(member: &Member, transport: &Transport, now: Moment) {
         metrics::gauge!(catalogue::MEMBERS, "state" => state.to_string()).set(count as f64);
     }
     metrics::gauge!(catalogue::LOCAL_HEALTH).set(f64::from(mesh.health()));
+    metrics::gauge!(catalogue::DELAY).set(mesh.delay().recent().as_secs_f64());
     metrics::gauge!(catalogue::PATHS).set(member.verifier().paths(now) as f64);
     metrics::gauge!(catalogue::LINKS).set(transport.links() as f64);
     metrics::gauge!(catalogue::RECEIVE_BUFFER).set(transport.receive_buffer() as f64);

@@ -133,6 +133,7 @@ catalogue! {
     START_TIME = All Gauge "swimlet_start_time_seconds" {} "Start time of this process, as Unix time in seconds.";
     MEMBERS = All Gauge "swimlet_mesh_members" { "state": &["alive", "suspect", "down", "left"] } "Other mesh members known to this member, by state.";
     LOCAL_HEALTH = All Gauge "swimlet_mesh_local_health" {} "Lifeguard local health score, from 0 (healthy) to 8. Above 4, this member's failure reports are ignored.";
+    DELAY = All Gauge "swimlet_mesh_delay_seconds" {} "Longest recent delay of this member's timers, in seconds, up to 1. From 0.02 on, it waits longer for answers and slows down work that can wait.";
     LINKS = All Gauge "swimlet_mesh_links" {} "Open QUIC connections to other members.";
     ROUND_TRIP = All Gauge "swimlet_mesh_round_trip_seconds" {} "Mean QUIC round-trip time to this member's peers, in seconds.";
     PROBES = All Counter "swimlet_mesh_probes_total" { "result": &["acked", "missed"] } "Direct probes sent, by result.";

@@ -67,9 +67,9 @@ async fn crash_and_recover_without_alerts(mesh: &Mesh, prometheus: &Prometheus) 
     wait_all_panels_have_data(prometheus).await;
     wait_no_alert_matches(prometheus).await;
     // docs/operate says how many series there are.
-    let series = r#"max(scrape_samples_scraped{instance=~".+:10272"}) <= 86"#;
+    let series = r#"max(scrape_samples_scraped{instance=~".+:10272"}) <= 87"#;
     prometheus.until_any(series).await;
-    let series = r#"max(scrape_samples_scraped{instance=~".+:10273"}) <= 261"#;
+    let series = r#"max(scrape_samples_scraped{instance=~".+:10273"}) <= 262"#;
     prometheus.until_any(series).await;
 
     // The kubelet returns before the agent, and reverts the mark.
