@@ -125,7 +125,7 @@ pub(super) const MESH: Row = Row {
             about: "Each member's mean round-trip time to its peers. A healthy member's probe times out after 500 ms.",
             kind: Kind::Lines,
             unit: Unit::Seconds,
-            width: 24,
+            width: 12,
             empty: "not scraped",
             queries: &[
                 by(
@@ -134,6 +134,28 @@ pub(super) const MESH: Row = Row {
                 ),
                 by(
                     r#"avg(swimlet_mesh_round_trip_seconds{cluster=~"$cluster"})"#,
+                    "mean",
+                ),
+            ],
+        },
+        Panel {
+            title: "Timer delay",
+            about: "How late members' timers fire. From 20 ms on, a member is short of CPU and slows its work down. A late leader marks nodes later.",
+            kind: Kind::Lines,
+            unit: Unit::Seconds,
+            width: 12,
+            empty: "not scraped",
+            queries: &[
+                by(
+                    r#"max(swimlet_mesh_delay_seconds{cluster=~"$cluster"} and on (cluster, instance) swimlet_aggregator_leader{cluster=~"$cluster"} == 1)"#,
+                    "leader",
+                ),
+                by(
+                    r#"max(swimlet_mesh_delay_seconds{cluster=~"$cluster"})"#,
+                    "worst",
+                ),
+                by(
+                    r#"avg(swimlet_mesh_delay_seconds{cluster=~"$cluster"})"#,
                     "mean",
                 ),
             ],

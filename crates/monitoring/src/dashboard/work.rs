@@ -94,7 +94,7 @@ pub(super) const DETECTION: Row = Row {
             about: "Outages in the selected range that ended within 40 s but exceeded a profile's minimum silence. Each could be a false positive with that profile, so choose a profile that shows 0.",
             kind: Kind::Ranked,
             unit: Unit::Count,
-            width: 12,
+            width: 8,
             empty: "not scraped",
             queries: &[by(
                 r#"max by (profile) (increase(swimlet_healed_silences_total{cluster=~"$cluster"}[$__range]))"#,
@@ -106,10 +106,22 @@ pub(super) const DETECTION: Row = Row {
             about: "Nodes whose Ready condition is not Unknown and has not been updated for 22.5 minutes. Above 0, failure detection has probably stalled.",
             kind: Kind::Lines,
             unit: Unit::Count,
-            width: 12,
+            width: 8,
             empty: "no leader",
             queries: &[by(
                 r#"sum(swimlet_nodes_unreported{cluster=~"$cluster"} and on (cluster, instance) swimlet_aggregator_leader{cluster=~"$cluster"} == 1)"#,
+                "nodes",
+            )],
+        },
+        Panel {
+            title: "Nodes under a shared cause",
+            about: "Nodes that lack proof of life together, marked or not. Above 0, swimlet delays marking those whose pods may still serve. Run kubectl swimlet doctor to see which check fails.",
+            kind: Kind::Lines,
+            unit: Unit::Count,
+            width: 8,
+            empty: "no leader",
+            queries: &[by(
+                r#"sum(swimlet_shared_cause_nodes{cluster=~"$cluster"} and on (cluster, instance) swimlet_aggregator_leader{cluster=~"$cluster"} == 1)"#,
                 "nodes",
             )],
         },
