@@ -68,6 +68,8 @@ pub const ECHO_OVERDUE_AFTER: Duration = Duration::from_secs(60);
 pub const FLAGS_ARE_CURRENT: &str = "The flags were read";
 /// Status reports at most this far apart are more frequent than the default.
 const FREQUENT_REPORTS: Duration = Duration::from_secs(60);
+/// This many frequent reports in a row count as heartbeats.
+const FREQUENT_REPORTS_MIN: u8 = 3;
 /// Frequent reports indicate a setting only if they last for a whole default period. A kubelet also
 /// reports when it starts and when its status changes, but such bursts end. Nothing else tells them
 /// apart: a restart may change only the heartbeat time, a script restarts at regular intervals, and

@@ -12,8 +12,8 @@ use swimlet_verdict::constants::{
 use swimlet_verdict::{NodeRef, NodeSeen, ReadyCondition, ReadyStatus};
 
 use super::{
-    FREQUENT_REPORTS, FREQUENT_REPORTS_LAST, RECHECK_ABSENT_AFTER, REPORT_FREQUENCY,
-    REVERTED_WITHIN, SAMPLE_TTL,
+    FREQUENT_REPORTS, FREQUENT_REPORTS_LAST, FREQUENT_REPORTS_MIN, RECHECK_ABSENT_AFTER,
+    REPORT_FREQUENCY, REVERTED_WITHIN, SAMPLE_TTL,
 };
 
 /// The reason that the in-tree controller gives `Ready=Unknown`. No other writer may use it.
@@ -49,7 +49,8 @@ pub(super) struct Kubelet {
     /// time.
     clock: Option<(i64, Moment)>,
     reports_every: Duration,
-    /// For how many seconds its reports have been at most [`FREQUENT_REPORTS`] apart.
+    /// Consecutive reports at most [`FREQUENT_REPORTS`] apart, and the seconds that they span.
+    frequent: u8,
     frequent_for_s: u16,
     lease: Option<Lease>,
     /// Whether the last sample found no Lease in use.
@@ -96,6 +97,7 @@ impl Kubelet {
             heartbeat: ready.and_then(|ready| ready.heartbeat),
             clock: None,
             reports_every: REPORT_FREQUENCY,
+            frequent: 0,
             frequent_for_s: 0,
             lease: None,
             absent: false,
@@ -126,9 +128,12 @@ impl Kubelet {
         let gap = self.heartbeat.zip(ready.heartbeat).and_then(between);
         if let Some(gap) = gap {
             self.reports_every = gap;
-            self.frequent_for_s = match u16::try_from(gap.as_secs()) {
-                Ok(gap_s) if gap <= FREQUENT_REPORTS => self.frequent_for_s.saturating_add(gap_s),
-                _ => 0,
+            (self.frequent, self.frequent_for_s) = match u16::try_from(gap.as_secs()) {
+                Ok(gap_s) if gap <= FREQUENT_REPORTS => (
+                    self.frequent.saturating_add(1),
+                    self.frequent_for_s.saturating_add(gap_s),
+                ),
+                _ => (0, 0),
             };
         }
         self.heartbeat = ready.heartbeat;
@@ -208,16 +213,20 @@ impl Kubelet {
 
     /// Returns the status report interval, if it is configured to be shorter than the default.
     pub(super) fn frequent_report_interval(&self, now: Moment) -> Option<Duration> {
-        let (_, seen) = self.clock?;
         let has_lasted = u64::from(self.frequent_for_s) >= FREQUENT_REPORTS_LAST.as_secs();
-        (has_lasted && now.since(seen) <= FREQUENT_REPORTS).then_some(self.reports_every)
+        self.recent_report_interval(now).filter(|_| has_lasted)
+    }
+
+    /// Returns the interval of the latest status reports, if they were frequent for any reason.
+    fn recent_report_interval(&self, now: Moment) -> Option<Duration> {
+        let (_, seen) = self.clock?;
+        let frequent = self.frequent >= FREQUENT_REPORTS_MIN && now.since(seen) <= FREQUENT_REPORTS;
+        frequent.then_some(self.reports_every)
     }
 
     /// Returns the longest gap between two heartbeats of this kubelet while it is alive.
     pub(super) fn longest_gap(&self, now: Moment) -> Duration {
-        let frequency = self
-            .frequent_report_interval(now)
-            .unwrap_or(REPORT_FREQUENCY);
+        let frequency = self.recent_report_interval(now).unwrap_or(REPORT_FREQUENCY);
         longest_gap(self.lease.map(|lease| lease.duration), frequency)
     }
 

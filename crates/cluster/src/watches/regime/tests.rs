@@ -397,6 +397,20 @@ fn kubelets_with_frequent_status_reports_are_counted() {
     assert!((0.25..0.40).contains(&rate), "{rate}");
 }
 
+/// Otherwise each start of an aggregator would raise a critical alert.
+#[test]
+fn frequent_status_reports_make_slow_leases_safe_within_a_minute() {
+    let is_unsafe_after_a_minute = |reports_every| {
+        let mut sim = ClusterSim::of([Some(480); 3], 50);
+        for kubelet in &mut sim.kubelets {
+            kubelet.reports_every = reports_every;
+        }
+        (0..60).for_each(|_| sim.step());
+        sim.report().unsafe_leases.is_some()
+    };
+    assert_eq!([10, 300].map(is_unsafe_after_a_minute), [false, true]);
+}
+
 /// A kubelet reports its status whenever it starts, and a script restarts it at regular intervals.
 #[test]
 fn kubelet_restarts_are_not_counted_as_frequent_status_reports() {
