@@ -72,8 +72,8 @@ impl Circumstances {
             || facts.node.boot_id != next.boot_id
             || next.reason == Reason::Unfenced;
         if stored.is_some_and(was_powering_off) && may_have_lost_power {
-            // A dead kubelet also looks silent when only the leader fails to answer, and its condition
-            // cannot be stale.
+            // `Ready=Unknown` is never recorded as repaired, because it cannot be stale. A dead kubelet also
+            // looks silent while only the leader fails to answer.
             let repaired = (facts.health.symptoms.iter())
                 .filter(|symptom| symptom.condition != "Ready=Unknown");
             repaired_onsets.extend(repaired.map(|symptom| symptom.onset.clone()));

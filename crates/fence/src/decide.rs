@@ -420,8 +420,8 @@ impl<'a> Step<'a> {
     /// the limits again, and only then starts to act.
     fn admit(&self, policy: &Policy) -> Result<Action, Reason> {
         let (fence, facts) = (self.fence, self.facts);
-        // A node that only reboots needs neither budget nor a method that can cut its power. So the
-        // delay is checked first, and the lack of either does not stall its fence.
+        // The delay is checked first, so that the fence of a rebooting node does not stall on a full
+        // budget or a read-only method.
         let may_be_rebooting = self.is_planned() || self.circumstances.has_drain_condition;
         match self.proof() {
             Proof::NeedsReading if may_be_rebooting => return Ok(Action::ReadPower),
@@ -435,9 +435,10 @@ impl<'a> Step<'a> {
         }
         let is_admitted =
             fence.phase == Phase::Admitted && fence.policy.as_ref() == Some(&policy.name);
-        // If admitted fences compete, the one whose node comes first in the alphabet keeps its place.
-        let has_priority = |other: &Other| !is_admitted || other.name < facts.node.name;
-        budget::check(facts, policy, has_priority)?;
+        // Before admission, every other fence counts against the limits. Afterwards only those count whose
+        // node comes first in the alphabet, so that one of two competing fences keeps its place.
+        let counts_against_this = |other: &Other| !is_admitted || other.name < facts.node.name;
+        budget::check(facts, policy, counts_against_this)?;
         let (phase, reason, method) = match self.proof() {
             Proof::NeedsReading => return Ok(Action::ReadPower),
             Proof::Missing => return Err(Reason::NoProof),
@@ -448,7 +449,7 @@ impl<'a> Step<'a> {
                 (Phase::PoweringOff, Reason::PoweringOff, &*device.method)
             }
         };
-        budget::check_cooldown(fence, facts, policy, has_priority)?;
+        budget::check_cooldown(fence, facts, policy, counts_against_this)?;
         if !policy.enforce {
             let is_off = phase == Phase::Releasing;
             return Err(if is_off {
@@ -463,14 +464,10 @@ impl<'a> Step<'a> {
                 next.policy = Some(policy.name.clone());
             }));
         }
-        // A competitor without priority may not have seen this fence, and may be about to act.
-        let room_beside_all = budget::check(facts, policy, |_| true).and(budget::check_cooldown(
-            fence,
-            facts,
-            policy,
-            |_| true,
-        ));
-        if room_beside_all.is_err() {
+        // A competitor that comes later in the alphabet may not have seen this fence, and may be about to act.
+        let limits_with_all_others = budget::check(facts, policy, |_| true)
+            .and(budget::check_cooldown(fence, facts, policy, |_| true));
+        if limits_with_all_others.is_err() {
             return Ok(Action::Wait);
         }
         Ok(self.act(phase, reason, method))
@@ -487,7 +484,7 @@ impl<'a> Step<'a> {
         };
         let since_command = facts.since_command.unwrap_or(facts.watched);
         let devices = match self.proof() {
-            // A repair's command takes running pods down, so the power is read without a pause.
+            // A repair's command takes running pods down, so the power is read again at once.
             Proof::NeedsReading if fence.repair.is_some() => return Ok(Action::ReadPower),
             // The device gets time to carry out the command, and the next one follows a new reading.
             Proof::NeedsReading => return Ok(self.rate_limit(Action::ReadPower)),

@@ -59,7 +59,8 @@ impl Memory {
         if self.has_waited && reads_frequently {
             self.readings.take_if(is_due);
         }
-        // The cool-down would outlast such a proof, and the node would never be released.
+        // A cloud's shutdown taint is proof for only 60 s. The cool-down would outlast it, and the node would
+        // never be released.
         if let (Ok(policy), Some(_), true) =
             (&mut facts.policy, &self.readings, self.is_proof_expiring)
         {

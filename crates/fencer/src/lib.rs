@@ -27,7 +27,7 @@
 //! | --- | --- |
 //! | `observe::observe` | The Node, its Lease, the fences and the policies are read live, after the power reading |
 //! | `leader::fetch_view` | The verdict comes from the holder of the aggregators' Lease, and is about this Node's UID |
-//! | `Reconciler::advance` | The facts are less than 5 s old, and this fencer leads |
+//! | `Reconciler::advance` | Those live reads began less than 5 s ago, and this fencer leads |
 //! | `Reconciler::read_power` | A method that reported `Off` while the node ran (`WrongMachine`) gives no reading, and so gets no command |
 //! | `Reconciler::switch` | The method is not `readOnly` |
 //! | each [`device::Device::switch`] | Redfish, Proxmox VE and HTTP devices verify the machine's or plug's identity first. A fence agent cannot |

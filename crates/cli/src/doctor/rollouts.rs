@@ -39,7 +39,11 @@ pub(super) async fn blocked(
     }
     if !sets.is_empty() {
         let is_down = |pod: &Pod| node_of(pod).is_some_and(|node| down.contains(node));
-        let add = |pod| pods.extend(Some(pod).filter(is_down));
+        let add = |pod| {
+            if is_down(&pod) {
+                pods.push(pod);
+            }
+        };
         let path = format!("/api/v1/namespaces/{namespace}/pods");
         pagination::for_each(cluster, &path, None, add).await?;
     }

@@ -90,11 +90,15 @@ impl Step<'_> {
         }
         let abort_reason = self.reason_to_abort();
         let policy = abort_reason.map_or_else(|| self.check_blockers(), Err);
-        let is_running = facts.leader.map(|leader| leader.verdict) == Some(Verdict::Running);
+        let leader_sees_it_running =
+            facts.leader.map(|leader| leader.verdict) == Some(Verdict::Running);
         match policy.and_then(|policy| self.power_off(policy)) {
             Ok(action) => action,
             // A node that keeps running does not keep a place in the budget that a dead one may need.
-            Err(_) if (is_running || abort_reason.is_some()) && !self.is_command_in_flight() => {
+            Err(_)
+                if (leader_sees_it_running || abort_reason.is_some())
+                    && !self.is_command_in_flight() =>
+            {
                 self.enter(Phase::Aborted, abort_reason.unwrap_or(Reason::NodeAlive))
             }
             Err(reason) => self.wait(reason),
@@ -136,7 +140,8 @@ impl Step<'_> {
             return Err(Reason::NotDiagnosed);
         }
         // The last node of a pool to recover gets the delay too.
-        if health.overdue.min(Some(health.alone_for)) < Some(policy.power_off_delay) {
+        let delay = policy.power_off_delay;
+        if health.overdue.is_none_or(|overdue| overdue < delay) || health.alone_for < delay {
             return Err(Reason::PowerOffDelay);
         }
         Ok(())

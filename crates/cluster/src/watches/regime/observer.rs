@@ -237,18 +237,23 @@ impl Observer {
 
     /// Returns a kubelet's sampling priority, lowest first: marked or flapping nodes, follow-up
     /// samples, kubelets never sampled, and then old samples. `None` if no sample is due.
-    fn rank(&self, now: Moment, it: &Kubelet, follow_ups_full: bool) -> Option<u8> {
-        let age = it.sampled_at.map_or(Duration::MAX, |at| now.since(at));
-        let flapped = || self.recent_flaps(now).any(|flap| flap.node == it.node.name);
-        if it.given_up.is_some_and(|at| it.sampled_at < Some(at))
+    fn rank(&self, now: Moment, kubelet: &Kubelet, follow_ups_full: bool) -> Option<u8> {
+        let age = kubelet.sampled_at.map_or(Duration::MAX, |at| now.since(at));
+        let flapped = || {
+            self.recent_flaps(now)
+                .any(|flap| flap.node == kubelet.node.name)
+        };
+        if kubelet
+            .given_up
+            .is_some_and(|at| kubelet.sampled_at < Some(at))
             || (age >= RESAMPLE_FLAPPED_AFTER && flapped())
         {
             Some(0)
-        } else if let Some(follow_up_at) = it.follow_up_at {
+        } else if let Some(follow_up_at) = kubelet.follow_up_at {
             (follow_up_at <= now).then_some(1)
-        } else if !it.is_reporting() || follow_ups_full {
+        } else if !kubelet.is_reporting() || follow_ups_full {
             None
-        } else if it.sampled_at.is_none() {
+        } else if kubelet.sampled_at.is_none() {
             Some(2)
         } else {
             (age >= RESAMPLE_AFTER).then_some(3)

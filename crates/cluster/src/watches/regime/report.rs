@@ -368,7 +368,8 @@ impl Observer {
         let flaps = self.recent_flaps(now).filter(counts).count();
         // A node without a Lease may be virtual and report at any rate, so only its flaps count.
         let mut leased = sampled.iter().filter(|(_, lease)| lease.is_some());
-        let known = configured.is_some() && leased.any(|(it, _)| slow.contains(&it.node.name));
+        let known =
+            configured.is_some() && leased.any(|(kubelet, _)| slow.contains(&kubelet.node.name));
         (known || flaps >= FLAPS_MIN).then(|| UnsafeLeases {
             kubelets: if slow.is_empty() {
                 slower_than_default.len()
