@@ -3,6 +3,7 @@
 //! One listener on the loopback device serves all nodes, which saves an open file for each. A dead node gets a
 //! listener of its own, which Linux prefers. Its accept queue is full, so the kernel drops every SYN.
 
+use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 use std::time::Duration;
@@ -130,13 +131,15 @@ async fn route(kubelets: Arc<Kubelets>, mut stream: TcpStream) -> Result<()> {
     tokio::select! {
         biased;
         _ = blocker.wait_for(Option::is_some) => {}
-        closed = respond(kubelet, &kubelets, &mut stream) => return closed,
+        _ = respond(kubelet, &kubelets, &mut stream) => return Ok(()),
     }
     blocker.wait_for(Option::is_none).await?;
     Ok(())
 }
 
-async fn respond(kubelet: &Kubelet, kubelets: &Kubelets, stream: &mut TcpStream) -> Result<()> {
+/// Every port check ends in an error here. With `RUST_BACKTRACE` set, an `anyhow` error would capture a backtrace,
+/// which takes milliseconds in a static build.
+async fn respond(kubelet: &Kubelet, kubelets: &Kubelets, stream: &mut TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let mut stream = kubelet.port.acceptor.accept(stream).await?;
     let mut head = Vec::new();
@@ -144,7 +147,7 @@ async fn respond(kubelet: &Kubelet, kubelets: &Kubelets, stream: &mut TcpStream)
         if !head.ends_with(b"\r\n\r\n") {
             continue;
         }
-        let mut headers = str::from_utf8(&head)?.lines();
+        let mut headers = str::from_utf8(&head).map_err(io::Error::other)?.lines();
         let status = match headers.find_map(|line| line.strip_prefix("authorization: Bearer ")) {
             Some(token) => review(kubelet, kubelets, token).await,
             None => Ok(StatusCode::UNAUTHORIZED),
