@@ -20,6 +20,9 @@ use crate::support::{
 };
 use swimlet_fixtures::kube_client::{PATIENCE, RELAXED, Running, config, decision, until};
 
+/// A test must queue its next decision during this back-off, even if its thread stalls.
+const RETRY_AFTER_S: u32 = 5;
+
 /// Scenario 24. Retry-After is honoured on a 429 and on an HTML 503, and no request is replayed.
 pub(crate) async fn the_writer_honours_retry_after_and_returns_queued_decisions(server: Server) {
     for name in ["a", "b", "c", "d"] {
@@ -29,11 +32,11 @@ pub(crate) async fn the_writer_honours_retry_after_and_returns_queued_decisions(
     let seen = every_node(&mut kube, 4).await;
     kube.leads().await;
     for (refused, waits, answer) in [
-        ("a", "b", Answer::too_many_requests(1)),
+        ("a", "b", Answer::too_many_requests(RETRY_AFTER_S)),
         (
             "c",
             "d",
-            Answer::html(StatusCode::SERVICE_UNAVAILABLE).retry_after(1),
+            Answer::html(StatusCode::SERVICE_UNAVAILABLE).retry_after(RETRY_AFTER_S),
         ),
     ] {
         let patches = |name| {
@@ -50,7 +53,7 @@ pub(crate) async fn the_writer_honours_retry_after_and_returns_queued_decisions(
             assert_ne!(kube.outcome().await, WriteOutcome::Written);
         }
         kube.write(&decision(&seen[waits])).await;
-        assert!(sent.elapsed() >= Duration::from_secs(1));
+        assert!(sent.elapsed() >= Duration::from_secs(RETRY_AFTER_S.into()));
         assert_eq!((patches(refused), patches(waits)), (1, 1));
     }
 }
@@ -77,7 +80,13 @@ pub(crate) async fn an_alive_verdict_withdraws_a_queued_decision(server: Server)
     let mut kube = start(&server, Mode::Enforce);
     let (a, b) = (kube.node("a").await, kube.node("b").await);
     kube.leads().await;
-    reject_patch(&server, &mut kube, &a, Answer::too_many_requests(1)).await;
+    reject_patch(
+        &server,
+        &mut kube,
+        &a,
+        Answer::too_many_requests(RETRY_AFTER_S),
+    )
+    .await;
     kube.decide(decision(&b));
     let mut alive = decision(&b);
     alive.verdict = swimlet_verdict::Verdict::Alive;
