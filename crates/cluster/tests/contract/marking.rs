@@ -15,7 +15,7 @@ use swimlet_verdict::{Input, WriteOutcome};
 use crate::server::Server;
 use crate::support::{
     Setup, USER_AGENT, annotate, assert_read_back, dead_node, decide_and_hold, events, kubelet,
-    our_requests, read, request_to, set_ready, start, start_with, status_patch,
+    our_requests, read, request_to, set_ready, start, start_with, status_patch, value,
 };
 use swimlet_fixtures::kube_client::{RELAXED, condition, config, decision, unreachable, until};
 
@@ -300,7 +300,8 @@ pub(crate) async fn a_pause_takes_effect_while_the_api_server_is_slow(server: Se
     }
     let client = server.client().unwrap();
     let mut config = config("agg-0", Mode::Enforce);
-    config.election.timing = Timing::DEFAULT;
+    // The default renew deadline would not survive slow responses and a stall together.
+    config.election.timing.retry = Timing::DEFAULT.retry;
     let deadlines = Deadlines {
         queued: Deadlines::DEFAULT.queued,
         ..RELAXED
@@ -335,8 +336,14 @@ pub(crate) async fn a_pause_takes_effect_while_the_api_server_is_slow(server: Se
         our_requests(&server, "nodes", "status", Verb::Patch).len(),
         sent
     );
+    let election = &kube.handle.stats().election;
+    let renewals = value(&election.renewals);
+    until("the paused leader renews its Lease", async || {
+        value(&election.renewals) > renewals
+    })
+    .await;
     assert!(
-        kube.handle.leadership().leads(),
+        kube.handle.leadership().leads() && value(&election.lost) == 0,
         "a pause must not end leadership"
     );
 }
