@@ -54,7 +54,7 @@ async fn bookmarks_carry_the_newest_version_and_watches_end_at_their_timeout() {
     let standin = Standin::start(options).await.expect("starts");
     let nodes = nodes(&standin);
     let version = newest(&nodes).await;
-    let params = WatchParams::default().timeout(1);
+    let params = WatchParams::default();
     let mut events = pin!(nodes.watch(&params, &version).await.expect("watches"));
     // No bookmark repeats the requested version. A change of another resource also advances the version.
     let leases: Api<Pod> = Api::namespaced(standin.client().expect("client"), "default");
@@ -65,7 +65,9 @@ async fn bookmarks_carry_the_newest_version_and_watches_end_at_their_timeout() {
         .expect("creates");
     let wanted = pod.resource_version().expect("a version");
     assert_eq!(told(&next(&mut events).await), event("BOOKMARK", &wanted));
-    // The rest is bookmarks until the server ends the watch.
+    // A watch with a short timeout gets only bookmarks until the server ends it.
+    let params = WatchParams::default().timeout(1);
+    let events = nodes.watch(&params, &version).await.expect("watches");
     let rest: Vec<_> = within(
         "the watch's end",
         events
