@@ -11,9 +11,14 @@ async fn a_throttled_leader_shows_in_status_doctor_and_its_metric() {
     let pid = Pid::from_child(place.aggregator.as_ref().unwrap());
     for command in ["status", "doctor"] {
         place.until(command, |place| {
-            kill_process(pid, Signal::STOP).unwrap();
-            std::thread::sleep(Duration::from_secs(3));
-            kill_process(pid, Signal::CONT).unwrap();
+            // Together these exceed a quarter of 30 s, so a slow command does not dilute them.
+            for _ in 0..3 {
+                // The leader renews its Lease meanwhile.
+                std::thread::sleep(Duration::from_secs(2));
+                kill_process(pid, Signal::STOP).unwrap();
+                std::thread::sleep(Duration::from_secs(3));
+                kill_process(pid, Signal::CONT).unwrap();
+            }
             let page = words(&place.ask(&[command]));
             page.contains("leader on node-1 is overloaded")
                 && page.contains("raise their CPU request")
