@@ -14,7 +14,7 @@ use swimlet_podnet::analyzer::{Input, Pod};
 use swimlet_protocol::{Identity, Zone};
 use swimlet_telemetry::Clock;
 use swimlet_transport::ca::Authority;
-use swimlet_transport::{Config, Credentials, DialError, Revocations, Transport};
+use swimlet_transport::{Credentials, DialError, Revocations, Transport};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -99,7 +99,7 @@ async fn the_host_mesh_refuses_a_probe() {
     let aggregator = host("aggregator/a");
     let ca = Authority::new(&aggregator.cluster).unwrap();
     let start = async |who: &Identity| {
-        let config = Config::new(who.clone(), vec![([127, 0, 0, 1], 0).into()], [0; 32]);
+        let config = swimlet_fixtures::transport::config(who);
         let started = Transport::start_opaque(config, credentials(&ca, who));
         started.await.unwrap()
     };

@@ -37,9 +37,7 @@ async fn dropped_packets_count_as_lost_when_the_link_recovers() {
 #[tokio::test]
 async fn a_link_to_a_member_that_was_starting_begins_with_loss() {
     let authority = authority();
-    let mut patient = config(&agent("a"));
-    patient.dial_attempt_timeout = DEADLINE;
-    let mut a = Member::with(patient, credentials(&authority, &agent("a"), &[&authority])).await;
+    let mut a = Member::start(&authority, &agent("a")).await;
     let port = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let mut config = config(&agent("b"));
     config.listen = vec![port.local_addr().unwrap()];

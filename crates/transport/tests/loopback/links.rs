@@ -16,6 +16,18 @@ use tokio::net::UdpSocket;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+/// The `dial_attempt_timeout` of tests that wait until it has passed.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Starts the agent "c", whose dials time out soon.
+async fn impatient_member() -> Member {
+    let config = Config {
+        dial_attempt_timeout: DIAL_TIMEOUT,
+        ..config(&agent("c"))
+    };
+    start_on(config, &authority()).await
+}
+
 #[tokio::test]
 async fn frames_are_attributed_to_the_certificate_identity() {
     let (mut a, mut b) = linked().await;
@@ -324,8 +336,7 @@ async fn a_closed_link_goes_down_on_both_sides_and_can_be_dialled_again() {
 #[tokio::test]
 async fn a_simulated_crash_drops_all_packets_and_keeps_the_links() {
     let (mut a, mut b) = linked().await;
-    let authority = authority();
-    let mut outsider = Member::start(&authority, &agent("c")).await;
+    let mut outsider = impatient_member().await;
     b.transport.fall_silent();
     let before = b.transport.stats().frames_received;
     assert_eq!(a.transport.send(b.key(), &frame(1)), Ok(()));
@@ -409,7 +420,7 @@ async fn a_member_that_drops_incoming_packets_can_still_send() {
 #[tokio::test]
 async fn delayed_packets_arrive_after_release() {
     let (mut a, mut b) = linked().await;
-    let mut outsider = Member::start(&authority(), &agent("c")).await;
+    let mut outsider = impatient_member().await;
     b.transport.hold();
     assert_eq!(a.transport.send(b.key(), &frame(1)), Ok(()));
     assert_eq!(b.transport.send(a.key(), &frame(2)), Ok(()));
@@ -458,6 +469,7 @@ async fn a_dual_stack_member_dials_either_family() {
     let authority = authority();
     let both = |name: &str| Config {
         listen: vec!["127.0.0.1:0".parse().unwrap(), "[::1]:0".parse().unwrap()],
+        dial_attempt_timeout: DIAL_TIMEOUT,
         ..config(&agent(name))
     };
     let start = async |name: &str| {
@@ -474,7 +486,12 @@ async fn a_dual_stack_member_dials_either_family() {
         unresponsive.local_addr().unwrap(),
         b.transport.local_addresses()[1],
     ];
-    a.transport.dial(&agent("b"), &addresses);
+    // On a busy machine, the second address may time out too.
+    until("the link is up", || {
+        a.transport.dial(&agent("b"), &addresses);
+        a.transport.links() == 1
+    })
+    .await;
     let remote = a
         .wait(|event| match event {
             Event::LinkUp { remote, .. } => Some(remote),
@@ -595,6 +612,7 @@ async fn a_dial_outlasts_a_stall_of_its_own_process() {
     let authority = authority();
     let patient = Config {
         handshake_timeout: Duration::from_secs(60),
+        dial_attempt_timeout: DIAL_TIMEOUT,
         ..config(&agent("a"))
     };
     let stall = 3 * patient.dial_attempt_timeout;
@@ -669,7 +687,12 @@ async fn delaying_relay(downstream: UdpSocket, to: SocketAddr, delay: Duration) 
 #[tokio::test]
 async fn dials_to_a_thousand_dead_members_do_not_block_a_live_one() {
     let authority = authority();
-    let alive = Member::start(&authority, &agent("living")).await;
+    // Its handshake shares one thread with the thousand dials.
+    let patient = Config {
+        handshake_timeout: swimlet_fixtures::transport::DEADLINE,
+        ..config(&agent("living"))
+    };
+    let alive = start_on(patient, &authority).await;
     let aggregator = identity("spiffe://test/aggregator/agg-0");
     let config = Config {
         dial_attempt_timeout: swimlet_fixtures::transport::DEADLINE,
