@@ -21,6 +21,7 @@ const DEADLINE: Duration = Duration::from_mins(4);
 const LONGER_THAN_A_FALSE_POSITIVE: Duration = Duration::from_secs(70);
 const AGENT_SELECTOR: &str = "--selector=app.kubernetes.io/component=agent";
 const DENY_POLICY: &str = "deny-heartbeat-requests";
+const DENY_NODE_POLICY: &str = "deny-node-requests";
 
 /// The smallest cluster that has a node without an aggregator, and room for a shared cause.
 pub(crate) async fn cluster() -> World {
@@ -158,7 +159,7 @@ pub(crate) async fn time_to_mark(
 /// Reviews and echoes share the priority level `system`, so they fail together.
 pub(crate) async fn priority_level_is_saturated(world: World) -> World {
     let marks = MarkCounter::start(&world);
-    deny_requests(&world).await;
+    deny_both_routes(&world).await;
     // With no shares, the level runs one request at a time and rejects the others.
     limit_system_level(&world, Some(0)).await;
     let occupied = occupy_priority_level(&world, "slow-client");
@@ -174,7 +175,7 @@ pub(crate) async fn priority_level_is_saturated(world: World) -> World {
 /// The API server rejects the tokens of a deleted ServiceAccount.
 pub(crate) async fn service_account_is_deleted(world: World) -> World {
     let marks = MarkCounter::start(&world);
-    deny_requests(&world).await;
+    deny_both_routes(&world).await;
     world
         .kubectl(&["-n", NAMESPACE, "delete", "serviceaccount", "swimlet-agent"])
         .await;
@@ -213,6 +214,7 @@ async fn assert_shared_cause_marks_nothing(world: &World, marks: &MarkCounter) {
     .await
     .unwrap();
     allow_requests(world).await;
+    remove_policy(world, DENY_NODE_POLICY).await;
     marks
         .assert_at_most_for(world, LONGER_THAN_A_FALSE_POSITIVE, &[])
         .await;
@@ -221,13 +223,19 @@ async fn assert_shared_cause_marks_nothing(world: &World, marks: &MarkCounter) {
 
 /// Installs the admission policy `name`, which denies the requests of `user` that match `rule`.
 async fn deny(world: &World, name: &str, user: &str, rule: &Value) {
+    let is_other_user = format!("request.userInfo.username != '{user}'");
+    deny_unless(world, name, &is_other_user, rule).await;
+}
+
+/// Installs the admission policy `name`, which admits a request that matches `rule` only if `expression` is true.
+async fn deny_unless(world: &World, name: &str, expression: &str, rule: &Value) {
     let object = |kind, spec| {
         json!({"apiVersion": "admissionregistration.k8s.io/v1", "kind": kind,
                "metadata": {"name": name}, "spec": spec})
     };
     let policy = json!({
         "matchConstraints": {"resourceRules": [rule]},
-        "validations": [{"expression": format!("request.userInfo.username != '{user}'")}],
+        "validations": [{"expression": expression}],
     });
     let binding = json!({"policyName": name, "validationActions": ["Deny"]});
     let list = json!({"apiVersion": "v1", "kind": "List", "items": [
@@ -237,7 +245,19 @@ async fn deny(world: &World, name: &str, user: &str, rule: &Value) {
     create(world, &list).await;
 }
 
-/// Installs an admission policy that denies heartbeat requests, and waits until it is in force.
+/// Denies heartbeat requests through pods and Nodes, but no mark. Kubelets that answer through their Nodes
+/// regain proof of life by turns, so three would lack it together only by chance.
+async fn deny_both_routes(world: &World) {
+    let aggregator = User::service_account(NAMESPACE, "swimlet-aggregator").username();
+    let keeps_info = "object.status.nodeInfo == oldObject.status.nodeInfo";
+    let is_no_request = format!("request.userInfo.username != '{aggregator}' || {keeps_info}");
+    let status_updates = json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["UPDATE"],
+        "resources": ["nodes/status"]});
+    deny_unless(world, DENY_NODE_POLICY, &is_no_request, &status_updates).await;
+    deny_requests(world).await;
+}
+
+/// Installs an admission policy that denies heartbeat requests through pods, and waits until it is in force.
 pub(crate) async fn deny_requests(world: &World) {
     let aggregator = User::service_account(NAMESPACE, "swimlet-aggregator").username();
     deny(world, DENY_POLICY, &aggregator, &pod_updates()).await;
@@ -263,8 +283,12 @@ pub(crate) async fn deny_requests(world: &World) {
 }
 
 pub(crate) async fn allow_requests(world: &World) {
+    remove_policy(world, DENY_POLICY).await;
+}
+
+async fn remove_policy(world: &World, name: &str) {
     let kinds = "validatingadmissionpolicybinding,validatingadmissionpolicy";
-    world.kubectl(&["delete", kinds, DENY_POLICY]).await;
+    world.kubectl(&["delete", kinds, name]).await;
 }
 
 /// An admission rule that matches every heartbeat request through a pod.
