@@ -120,7 +120,7 @@ async fn interrupt(
 /// Scenario 23: a node fails during an API server outage. Afterwards only that node is marked.
 pub(crate) async fn crash_with_api_server_down(world: World) -> World {
     let mark_counter = MarkCounter::start(&world);
-    let node = world.victim(1);
+    let node = world.victim(4);
     world.control_plane.api_server().unwrap().kill().unwrap();
     world.cut_power(&node);
     tokio::time::sleep(API_SERVER_DOWN_FOR).await;
