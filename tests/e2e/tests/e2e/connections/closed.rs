@@ -43,7 +43,8 @@ pub(crate) async fn crash(world: World) -> World {
 pub(crate) async fn timed_crashes(world: World) -> World {
     let workload = workload(&world).await;
     let (mut after_crash, mut after_mark) = (Vec::new(), Vec::new());
-    for node in (0..3).map(|index| world.victim(index)) {
+    // The previous scenario's victim comes last: swimlet marks a node later within 30 s of its return.
+    for node in (0..3).rev().map(|index| world.victim(index)) {
         let trial = workload.connect(&world, node.name()).await;
         let crashed = cut_power(&node);
         let clients = trial.wait_recovered().await;
