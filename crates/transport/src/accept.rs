@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use quinn::{Connection, Incoming};
 use swimlet_protocol::Identity;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::ack_delay::WithAckDelay;
 use crate::admission::{Admit, Permit};
+use crate::dial::LATENESS_PATIENCE;
 use crate::endpoint::BoundEndpoint;
 use crate::enrol;
 use crate::event::{Refusal, RefusedReason};
@@ -46,7 +47,7 @@ pub(crate) async fn run(shared: Arc<Shared>, bound: BoundEndpoint) {
     }
 }
 
-fn admit(shared: &Arc<Shared>, incoming: Incoming) {
+pub(crate) fn admit(shared: &Arc<Shared>, incoming: Incoming) {
     let validated = incoming.remote_address_validated();
     let counters = &shared.counters;
     match shared
@@ -54,10 +55,8 @@ fn admit(shared: &Arc<Shared>, incoming: Incoming) {
         .decide(incoming.remote_address().ip(), validated)
     {
         Admit::Begin(permit) => {
-            counters.handshakes_accepted.inc();
-            shared
-                .tasks
-                .spawn_request(handshake(shared.clone(), incoming, permit));
+            let task = handshake(shared.clone(), incoming, permit, Instant::now());
+            shared.tasks.spawn_request(task);
         }
         Admit::Retry => {
             counters.handshakes_retried.inc();
@@ -83,7 +82,13 @@ enum Client {
     Enrolling(Connection),
 }
 
-async fn handshake(shared: Arc<Shared>, incoming: Incoming, permit: Permit) {
+async fn handshake(shared: Arc<Shared>, incoming: Incoming, permit: Permit, queued_at: Instant) {
+    // The dial would time out before the response. Such wasted handshakes can keep a member late for good.
+    if queued_at.elapsed() * LATENESS_PATIENCE > shared.config.dial_attempt_timeout {
+        shared.counters.handshakes_ignored.inc();
+        return incoming.ignore();
+    }
+    shared.counters.handshakes_accepted.inc();
     let remote = incoming.remote_address();
     let accepting = async {
         let credentials = shared.store.current();

@@ -26,7 +26,7 @@ use crate::tls::{self, Expect, VerifyOutcome};
 const BUSY_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// A dial waits this many times the delay of its own timer. Its first packet and the response pass through
 /// four tasks, which each wait as long for the CPU.
-const LATENESS_PATIENCE: u32 = 4;
+pub(crate) const LATENESS_PATIENCE: u32 = 4;
 /// The initial and maximum interval between polls for handshake confirmation.
 const CONFIRM_POLL_INTERVALS: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(64)];
 

@@ -65,8 +65,8 @@ counters! {
     handshakes_retried,
     /// Incoming handshakes refused at the total or per-address limit.
     handshakes_refused,
-    /// Incoming handshakes that were ignored: behind a standing queue in the socket, or from unvalidated
-    /// addresses at the total limit.
+    /// Incoming handshakes that were ignored: those that would be answered too late, and those from
+    /// unvalidated addresses at the total limit.
     handshakes_ignored,
     /// Incoming handshakes that timed out.
     handshakes_stalled,

@@ -55,19 +55,35 @@ async fn a_dial_waits_for_a_standing_queue() {
     link_up(&mut events).await;
 }
 
+/// Binds another endpoint, on which no task accepts connections.
+fn bind_another(shared: &Shared) -> endpoint::BoundEndpoint {
+    let (address, server) = ((Ipv4Addr::LOCALHOST, 0).into(), shared.server.clone());
+    let counters = Arc::default();
+    endpoint::bind(&shared.config, address, server, counters, &shared.cancel).unwrap()
+}
+
+#[tokio::test]
+async fn a_handshake_that_waited_long_for_the_cpu_is_ignored() {
+    let [(dialler, _dial_events), (listener, _events)] = pair().await;
+    let shared = &listener.shared;
+    let bound = bind_another(shared);
+    dialler.dial(listener.identity(), &[bound.address]);
+    accept::admit(shared, bound.endpoint.accept().await.unwrap());
+    // The handshake's task needs this thread.
+    std::thread::sleep(shared.config.dial_attempt_timeout / 3);
+    let outcomes = || {
+        let stats = listener.stats();
+        (stats.handshakes_ignored, stats.handshakes_accepted)
+    };
+    run_until(std::future::pending(), || outcomes() != (0, 0)).await;
+    assert_eq!(outcomes(), (1, 0));
+}
+
 #[tokio::test]
 async fn a_standing_queue_admits_no_handshake() {
     let [(dialler, mut events), (listener, _events)] = pair().await;
     let shared = &listener.shared;
-    let (address, server) = ((Ipv4Addr::LOCALHOST, 0).into(), shared.server.clone());
-    let mut bound = endpoint::bind(
-        &shared.config,
-        address,
-        server,
-        Arc::default(),
-        &shared.cancel,
-    )
-    .unwrap();
+    let mut bound = bind_another(shared);
     // The socket would find its own queue empty as soon as the dial arrives.
     bound.backlog = Arc::default();
     make_standing(&bound.backlog).await;
