@@ -38,12 +38,7 @@ pub(crate) async fn run(shared: Arc<Shared>, bound: BoundEndpoint) {
             tracing::error!(address = %bound.address, "the QUIC endpoint stopped");
             return shared.cancel.cancel();
         };
-        if bound.backlog.is_standing() {
-            shared.counters.handshakes_ignored.inc();
-            incoming.ignore();
-        } else {
-            admit(&shared, incoming);
-        }
+        admit(&shared, incoming);
     }
 }
 

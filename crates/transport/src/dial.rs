@@ -191,7 +191,6 @@ async fn handshake(
     address: SocketAddr,
 ) -> Result<(Identity, Connection), DialError> {
     let bound = shared.endpoint_for(address).ok_or(DialError::NoAddress)?;
-    bound.backlog.cleared().await;
     let credentials = shared.store.current();
     let (crypto, outcome) =
         tls::client(&shared.config, expect.clone(), credentials).map_err(DialError::Failed)?;

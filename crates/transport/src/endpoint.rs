@@ -16,7 +16,6 @@ use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use tokio_util::sync::CancellationToken;
 
 use crate::ack_delay::WithAckDelay;
-use crate::backlog::Backlog;
 use crate::certificate::provider;
 use crate::config::{Config, StartError};
 use crate::credentials::Snapshot;
@@ -59,7 +58,6 @@ pub(crate) struct BoundEndpoint {
     /// The receive buffer size that the kernel granted, at most [`RECEIVE_BUFFER_BYTES`].
     pub(crate) receive_buffer: usize,
     pub(crate) icmp_senders: Arc<IcmpSenders>,
-    pub(crate) backlog: Arc<Backlog>,
     #[cfg(feature = "test-hooks")]
     pub(crate) outage: Arc<Outage>,
     runtime: Arc<EndpointRuntime>,
@@ -161,7 +159,6 @@ pub(crate) fn bind(
     #[cfg(not(target_os = "linux"))]
     let socket = quinn::Runtime::wrap_udp_socket(&*runtime, socket).map_err(failed)?;
     let socket = SegmentingSocket::new(socket, counters);
-    let backlog = socket.backlog.clone();
     #[cfg(feature = "test-hooks")]
     let outage = Arc::new(Outage::default());
     #[cfg(feature = "test-hooks")]
@@ -179,7 +176,6 @@ pub(crate) fn bind(
         address: bound,
         receive_buffer,
         icmp_senders,
-        backlog,
         #[cfg(feature = "test-hooks")]
         outage,
         runtime,

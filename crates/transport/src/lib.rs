@@ -18,7 +18,6 @@
 mod accept;
 mod ack_delay;
 mod admission;
-mod backlog;
 pub mod ca;
 mod certificate;
 pub mod check;

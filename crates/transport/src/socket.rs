@@ -13,7 +13,6 @@ use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use swimlet_protocol::lock;
 
-use crate::backlog::Backlog;
 use crate::stats::Counters;
 
 /// The largest UDP payload that a member sends. MTU discovery is off on both sides, so this is
@@ -45,7 +44,6 @@ thread_local! {
 pub(crate) struct SegmentingSocket {
     inner: Arc<dyn AsyncUdpSocket>,
     counters: Arc<Counters>,
-    pub(crate) backlog: Arc<Backlog>,
     /// Datagrams that did not fit in the caller's buffers. It holds at most 64 per batch (the
     /// kernel's `UDP_GRO_CNT_MAX`), because the socket is not read until this is empty.
     overflow: Mutex<VecDeque<(RecvMeta, Vec<u8>)>>,
@@ -56,7 +54,6 @@ impl SegmentingSocket {
         Self {
             inner,
             counters,
-            backlog: Arc::default(),
             overflow: Mutex::default(),
         }
     }
@@ -148,7 +145,7 @@ impl AsyncUdpSocket for SegmentingSocket {
         // quinn yields to all other tasks after about one call. With fewer datagrams in each, a process that is
         // short of CPU would leave signs of life in the socket while it verifies their senders.
         let capacity = bufs.len().min(metas.len());
-        let result = GRO_BUFFERS.with_borrow_mut(|batches| {
+        GRO_BUFFERS.with_borrow_mut(|batches| {
             while filled < capacity {
                 let mut from = [RecvMeta::default(); GRO_BATCHES_PER_RECV];
                 let mut slices = batches.each_mut().map(|batch| IoSliceMut::new(batch));
@@ -167,9 +164,7 @@ impl AsyncUdpSocket for SegmentingSocket {
                 }
             }
             Poll::Ready(Ok(filled))
-        });
-        self.backlog.record_read(filled == capacity);
-        result
+        })
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
@@ -206,7 +201,7 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test]
     async fn one_call_fills_every_buffer_and_the_next_takes_the_rest() {
         let [sender, receiver] = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").unwrap());
         let address = receiver.local_addr().unwrap();
@@ -230,8 +225,6 @@ mod tests {
             let count = receive.await.unwrap();
             let numbers = buffers[..count].iter().map(|buffer| buffer[0] & !FIXED_BIT);
             assert_eq!(Vec::from_iter(numbers), Vec::from_iter(expected));
-            tokio::time::advance(std::time::Duration::from_secs(1)).await;
-            assert_eq!(socket.backlog.is_standing(), count == 32);
         }
     }
 }

@@ -6,7 +6,6 @@ use temp_dir::TempDir;
 use tokio::runtime::Builder;
 
 use super::*;
-use crate::backlog::Backlog;
 use crate::ca::Authority;
 
 async fn start(authority: &Authority, name: &str) -> (Transport, EventReceiver) {
@@ -23,50 +22,14 @@ async fn pair() -> [(Transport, EventReceiver); 2] {
     [start(&authority, "a").await, start(&authority, "b").await]
 }
 
-async fn next(events: &mut EventReceiver) -> Option<Event> {
-    timeout(Duration::from_mins(1), events.recv())
-        .await
-        .unwrap()
-}
-
-async fn link_up(events: &mut EventReceiver) {
-    let event = next(events).await;
-    assert!(matches!(event, Some(Event::LinkUp { .. })), "{event:?}");
-}
-
-async fn make_standing(backlog: &Backlog) {
-    while !backlog.is_standing() {
-        backlog.record_read(true);
-        sleep(Duration::from_millis(50)).await;
-    }
-}
-
-#[tokio::test]
-async fn a_dial_waits_for_a_standing_queue() {
-    let [(dialler, mut events), (listener, _events)] = pair().await;
-    let backlog = &dialler.shared.endpoints[0].backlog;
-    make_standing(backlog).await;
-    dialler.dial(listener.identity(), listener.local_addresses());
-    for _ in 0..20 {
-        sleep(Duration::from_millis(1)).await;
-    }
-    assert_eq!((dialler.stats().dials, dialler.stats().udp_sent), (1, 0));
-    backlog.record_read(false);
-    link_up(&mut events).await;
-}
-
-/// Binds another endpoint, on which no task accepts connections.
-fn bind_another(shared: &Shared) -> endpoint::BoundEndpoint {
-    let (address, server) = ((Ipv4Addr::LOCALHOST, 0).into(), shared.server.clone());
-    let counters = Arc::default();
-    endpoint::bind(&shared.config, address, server, counters, &shared.cancel).unwrap()
-}
-
 #[tokio::test]
 async fn a_handshake_that_waited_long_for_the_cpu_is_ignored() {
     let [(dialler, _dial_events), (listener, _events)] = pair().await;
     let shared = &listener.shared;
-    let bound = bind_another(shared);
+    // No task accepts connections on this endpoint.
+    let (address, server) = ((Ipv4Addr::LOCALHOST, 0).into(), shared.server.clone());
+    let counters = Arc::default();
+    let bound = endpoint::bind(&shared.config, address, server, counters, &shared.cancel).unwrap();
     dialler.dial(listener.identity(), &[bound.address]);
     accept::admit(shared, bound.endpoint.accept().await.unwrap());
     // The handshake's task needs this thread.
@@ -77,26 +40,6 @@ async fn a_handshake_that_waited_long_for_the_cpu_is_ignored() {
     };
     run_until(std::future::pending(), || outcomes() != (0, 0)).await;
     assert_eq!(outcomes(), (1, 0));
-}
-
-#[tokio::test]
-async fn a_standing_queue_admits_no_handshake() {
-    let [(dialler, mut events), (listener, _events)] = pair().await;
-    let shared = &listener.shared;
-    let mut bound = bind_another(shared);
-    // The socket would find its own queue empty as soon as the dial arrives.
-    bound.backlog = Arc::default();
-    make_standing(&bound.backlog).await;
-    shared
-        .tasks
-        .spawn("accept", accept::run(shared.clone(), bound.clone()));
-    dialler.dial(listener.identity(), &[bound.address]);
-    let event = next(&mut events).await;
-    assert!(matches!(event, Some(Event::DialFailed { .. })), "{event:?}");
-    assert!(listener.stats().handshakes_ignored > 0);
-    bound.backlog.record_read(false);
-    dialler.dial(listener.identity(), &[bound.address]);
-    link_up(&mut events).await;
 }
 
 #[tokio::test]
