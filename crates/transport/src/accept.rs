@@ -8,7 +8,6 @@ use tokio::time::{Instant, timeout};
 
 use crate::ack_delay::WithAckDelay;
 use crate::admission::{Admit, Permit};
-use crate::dial::LATENESS_PATIENCE;
 use crate::endpoint::BoundEndpoint;
 use crate::enrol;
 use crate::event::{Refusal, RefusedReason};
@@ -18,6 +17,8 @@ use crate::tls;
 
 /// How long after an endpoint closes the cancellation may arrive and still count as a shutdown.
 const SHUTDOWN_GRACE: std::time::Duration = std::time::Duration::from_millis(500);
+/// The number of tasks between a dial's first packet and the response. Each waits about as long for the CPU.
+const HANDSHAKE_TASKS: u32 = 4;
 
 /// Accepts connections on one endpoint until the transport stops. If the endpoint fails, this stops
 /// the transport.
@@ -79,7 +80,7 @@ enum Client {
 
 async fn handshake(shared: Arc<Shared>, incoming: Incoming, permit: Permit, queued_at: Instant) {
     // The dial would time out before the response. Such wasted handshakes can keep a member late for good.
-    if queued_at.elapsed() * LATENESS_PATIENCE > shared.config.dial_attempt_timeout {
+    if queued_at.elapsed() * HANDSHAKE_TASKS > shared.config.dial_attempt_timeout {
         shared.counters.handshakes_ignored.inc();
         return incoming.ignore();
     }

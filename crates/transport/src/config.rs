@@ -61,8 +61,7 @@ pub struct Config {
     /// 4,096 for an aggregator. Further dials fail immediately.
     pub dials_queued_max: usize,
     /// How long a dial waits for any response at one address before it tries the next; default 1 s.
-    /// It waits longer if its own timer fires late. A peer that responds has
-    /// [`Config::handshake_timeout`], measured from the same start.
+    /// A peer that responds has [`Config::handshake_timeout`], measured from the same start.
     pub dial_attempt_timeout: Duration,
     /// The maximum number of concurrent syncs in each direction; default 16. A response with 5,000
     /// members is about 2 MB.

@@ -1,17 +1,16 @@
 //! Outgoing connections.
 
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use quinn::{Connecting, Connection, ConnectionError, TransportErrorCode};
+use quinn::{Connection, ConnectionError, TransportErrorCode};
 use swimlet_protocol::member::ADDRESSES_MAX;
 use swimlet_protocol::stream::SyncRequest;
 use swimlet_protocol::{Identity, lock};
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::timeout;
 
 use crate::config::Config;
 use crate::endpoint::client_config;
@@ -24,9 +23,6 @@ use crate::tls::{self, Expect, VerifyOutcome};
 /// The delay before retrying a peer that refused the connection as busy. It doubles with each
 /// refusal, or thousands of retries would keep that peer busy.
 const BUSY_RETRY_DELAY: Duration = Duration::from_millis(100);
-/// A dial waits this many times the delay of its own timer. Its first packet and the response pass through
-/// four tasks, which each wait as long for the CPU.
-pub(crate) const LATENESS_PATIENCE: u32 = 4;
 /// The initial and maximum interval between polls for handshake confirmation.
 const CONFIRM_POLL_INTERVALS: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(64)];
 
@@ -205,7 +201,12 @@ async fn handshake(
         }
         dial_error(error, &outcome)
     };
-    wait_for_response(&mut connecting, shared.config.dial_attempt_timeout).await?;
+    let response = timeout(
+        shared.config.dial_attempt_timeout,
+        connecting.handshake_data(),
+    );
+    // The next step reports a failed handshake.
+    let _ = response.await.map_err(|_| DialError::Timeout)?;
     let connection = connecting.await.map_err(failed)?;
     wait_for_confirmation(&connection).await.map_err(failed)?;
     match outcome.get() {
@@ -213,18 +214,6 @@ async fn handshake(
         // Every handshake that completes has verified the peer's certificate.
         Some(Err(_)) | None => Err(DialError::Failed("no certificate was verified".to_owned())),
     }
-}
-
-/// Waits `limit` for the peer's first response, and longer if this process runs late. The response may
-/// then be in the socket already, and another dial would cost both sides as much again.
-async fn wait_for_response(connecting: &mut Connecting, limit: Duration) -> Result<(), DialError> {
-    let deadline = Instant::now() + limit;
-    let mut response = pin!(connecting.handshake_data());
-    if timeout_at(deadline, &mut response).await.is_ok() {
-        return Ok(());
-    }
-    let late = timeout(deadline.elapsed() * LATENESS_PATIENCE, response).await;
-    late.map(drop).map_err(|_| DialError::Timeout)
 }
 
 /// Waits until the peer has accepted our certificate too.

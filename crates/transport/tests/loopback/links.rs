@@ -607,30 +607,6 @@ async fn a_full_event_queue_drops_frames_but_not_link_events() {
     assert_eq!(links, ["up", "down"]);
 }
 
-#[tokio::test]
-async fn a_dial_outlasts_a_stall_of_its_own_process() {
-    let authority = authority();
-    let patient = Config {
-        handshake_timeout: Duration::from_secs(60),
-        dial_attempt_timeout: DIAL_TIMEOUT,
-        ..config(&agent("a"))
-    };
-    let stall = 3 * patient.dial_attempt_timeout;
-    let mut a = Member::with(patient, credentials(&authority, &agent("a"), &[&authority])).await;
-    let b = Member::start(&authority, &agent("b")).await;
-    b.transport.hold();
-    a.dial(&b);
-    while a.transport.stats().udp_sent == 0 {
-        tokio::task::yield_now().await;
-    }
-    std::thread::sleep(stall);
-    // The dial's timer fires before this one.
-    sleep(Duration::from_millis(10)).await;
-    b.transport.wake_up();
-    let event = a.next().await;
-    assert!(matches!(event, Event::LinkUp { .. }), "{event:?}");
-}
-
 /// CPU starvation slows handshakes. The dial attempt timeout must not abort one after the peer has
 /// responded.
 #[tokio::test]
