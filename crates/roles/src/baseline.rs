@@ -130,9 +130,6 @@ pub(crate) struct Turns {
     pub(crate) due: Moment,
     /// Whether a check is in flight.
     pub(crate) busy: bool,
-    /// The factor by which [`START_INTERVAL`] grows while this member runs late. Its checks would time out
-    /// and be repeated, and their handshakes would keep it late.
-    pub(crate) slowdown: u32,
 }
 
 impl Turns {
@@ -142,18 +139,17 @@ impl Turns {
             failed: BTreeMap::new(),
             due: now + START_INTERVAL,
             busy: false,
-            slowdown: 1,
         }
     }
 
     /// Brings the next call of [`Self::next`] forward, so that a new subject is checked soon.
     pub(crate) fn on_subjects_changed(&mut self, now: Moment) {
-        self.due = self.due.min(now + START_INTERVAL * self.slowdown);
+        self.due = self.due.min(now + START_INTERVAL);
     }
 
     /// Delays the next wake-up while the subject list is being requested.
     pub(crate) fn postpone(&mut self, now: Moment) {
-        self.due = now + START_INTERVAL * self.slowdown;
+        self.due = now + START_INTERVAL;
     }
 
     pub(crate) fn record_result(&mut self, port: SocketAddr, reached: bool) {
@@ -246,17 +242,6 @@ mod tests {
             node: format!("n{index}").parse().unwrap(),
         };
         (0..count).map(port).collect()
-    }
-
-    #[test]
-    fn a_late_member_spaces_its_first_checks() {
-        let (ports, start) = (ports(10), Moment::ORIGIN);
-        let checks_in_five_seconds = |slowdown| {
-            let mut turns = Turns::new(start);
-            turns.slowdown = slowdown;
-            run_schedule(&mut turns, &ports, start, Duration::from_secs(5)).len()
-        };
-        assert_eq!([1, 4].map(checks_in_five_seconds), [10, 3]);
     }
 
     /// Runs the schedule for `time`, and returns the indices of the checked ports. Checks finish

@@ -336,7 +336,6 @@ impl Member {
 
     fn feed_verifier(&mut self, now: Moment, input: verifier::Input) {
         self.verifier_wake = None;
-        self.verifier.set_slowdown(self.mesh.slowdown());
         self.verifier.handle(now, input);
     }
 

@@ -229,11 +229,6 @@ impl Verifier {
         }
     }
 
-    /// Spaces an observer's first checks of its subjects' ports by this factor.
-    pub(crate) const fn set_slowdown(&mut self, slowdown: u32) {
-        self.turns.slowdown = slowdown;
-    }
-
     /// Returns the next output, if any. Drain the outputs after each [`Self::handle`].
     pub fn poll(&mut self) -> Option<Output> {
         self.outputs.pop_front()
