@@ -59,7 +59,7 @@ fencing-report:
     tests/run --prepare
     cargo test --workspace --bench fencing_report
 
-# API server writes with default Leases, with slow Leases and by swimlet; ten minutes.
+# API server writes with default Leases, with slow Leases and by swimlet; seven minutes.
 api-report:
     tests/run --prepare
     cargo test --workspace --bench api_report

@@ -1,7 +1,7 @@
 //! Counts the API writes of default Leases, slow Leases and swimlet on a real control plane. It then
 //! measures when a dead kubelet's node is marked, and checks that a dead agent's node is not.
 //!
-//! `just api-report` runs it for about eleven minutes and writes `target/reports/api.json`. The counts
+//! `just api-report` runs it for about seven minutes and writes `target/reports/api.json`. The counts
 //! come from the audit log.
 
 #![allow(
@@ -24,15 +24,15 @@ use tokio::time::Instant;
 
 /// Kubelets of each kind.
 const EACH: usize = 6;
-/// The default `nodeLeaseDurationSeconds`, and its value in the relaxed regime (long Leases).
+/// The default `nodeLeaseDurationSeconds`, and that of slow Leases.
 const LEASES: [(&str, Duration); 2] = [
     ("standard", Duration::from_secs(40)),
-    ("relaxed", Duration::from_secs(480)),
+    ("relaxed", Duration::from_secs(200)),
 ];
-/// The relaxed regime's `--node-monitor-grace-period`.
-const GRACE: Duration = Duration::from_mins(10);
+/// The `--node-monitor-grace-period` of slow Leases.
+const GRACE: Duration = Duration::from_mins(3);
 /// Four renewals of a slow Lease: one each quarter of it, up to 4 % late.
-const WINDOW: Duration = Duration::from_secs(500);
+const WINDOW: Duration = Duration::from_secs(204);
 /// The cluster size to which the figures are scaled.
 const NODES: f64 = 5_000.0;
 
