@@ -102,7 +102,7 @@ impl World {
     /// The node's unhealthy conditions that a policy repairs, each with its onset.
     fn conditions(&self, index: usize) -> impl Iterator<Item = (&'static str, Option<i64>)> {
         let api = &self.api[index];
-        let onset = self.hosts[index].fault.map(|it| it.1);
+        let onset = self.hosts[index].fault.map(|(_, onset)| onset);
         let ready = match api.node.ready {
             Ready::True => None,
             Ready::False => Some(("Ready=False", onset)),
@@ -150,7 +150,7 @@ impl World {
                 }
             }
         };
-        let fault = self.hosts[index].fault.map(|it| it.0);
+        let fault = self.hosts[index].fault.map(|(fault, _)| fault);
         Health {
             symptoms,
             joining_or_leaving: fault == Some(Fault::ShuttingDown),
@@ -161,7 +161,7 @@ impl World {
 
     pub(crate) fn policy_version(&self, index: usize) -> u64 {
         let repairs = self.repairs.as_ref();
-        repairs.map_or(0, |it| it.policy_versions[index % 2])
+        repairs.map_or(0, |repairs| repairs.policy_versions[index % 2])
     }
 
     pub(crate) fn deletion(&self, index: usize) -> Deletion {

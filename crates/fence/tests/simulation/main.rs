@@ -96,7 +96,11 @@ impl Run<'_> {
         self.world.tick();
         let nodes = 0..self.world.hosts.len();
         self.world.tick_repairs(self.faulty);
-        let calm_s = self.world.repairs.as_ref().map_or(3, |it| it.calm_s);
+        let calm_s = self
+            .world
+            .repairs
+            .as_ref()
+            .map_or(3, |repairs| repairs.calm_s);
         if self.faulty && self.world.random.one_in(calm_s) {
             let before: Vec<_> = (nodes.clone())
                 .map(|n| (self.world.api[n].uid, self.phase(n)))
@@ -137,14 +141,18 @@ impl Run<'_> {
         }
         if let Some(decided) = worker.next.take() {
             self.perform(worker, node, decided);
-            let stalls = self.world.repairs.as_ref().map_or(8, |it| 8 * it.calm_s);
+            let stalls = self
+                .world
+                .repairs
+                .as_ref()
+                .map_or(8, |repairs| 8 * repairs.calm_s);
             if self.faulty && self.world.random.one_in(stalls) {
                 worker.busy_until = now + self.world.random.below(60);
                 return;
             }
         }
         let api = &self.world.api[node];
-        let episode = (api.fence.as_ref()).map(|it| (api.fence_uid.to_string(), it.episode));
+        let episode = (api.fence.as_ref()).map(|fence| (api.fence_uid.to_string(), fence.episode));
         let mut facts = self.world.facts(node);
         let mut circumstances = self.world.circumstances(node);
         circumstances.drop_repaired_symptoms(&mut facts);
@@ -294,7 +302,10 @@ impl Run<'_> {
             self.phase_times[node] = self.world.now;
         }
         let api = &mut self.world.api[node];
-        let earlier = api.fence.replace(fence.clone()).map(|it| it.start_times);
+        let earlier = api
+            .fence
+            .replace(fence.clone())
+            .map(|fence| fence.start_times);
         api.fence_version += 1;
 
         let world = &self.world;
@@ -322,11 +333,11 @@ impl Run<'_> {
                 .filter_map(|n| world.api[n].fence.as_ref());
             let mut starts = others.flat_map(|other| &other.start_times);
             require(
-                starts.all(|it| (start - it).abs() >= policy.cooldown_s),
+                starts.all(|other| (start - other).abs() >= policy.cooldown_s),
                 "the cool-down holds",
             );
             let earlier = earlier.unwrap_or_default();
-            let repeats = earlier.iter().filter(|it| start - **it < 600).count();
+            let repeats = earlier.iter().filter(|other| start - **other < 600).count();
             let allowed =
                 repeats < policy.repeat_limit || world.facts(node).confirmed_off.is_some();
             require(allowed, "repeated fences stop");
@@ -336,7 +347,10 @@ impl Run<'_> {
     /// Repairs and deletions free a place in the budget at any time, so a fence may just be under way.
     fn let_finish(&mut self, node: usize) {
         for _ in 0..200 {
-            let reason = self.world.api[node].fence.as_ref().map(|it| it.reason);
+            let reason = self.world.api[node]
+                .fence
+                .as_ref()
+                .map(|fence| fence.reason);
             let is_under_way = matches!(
                 reason,
                 Some(Reason::NotConfirmed | Reason::CoolingDown | Reason::PowerOffDelay)
@@ -360,12 +374,14 @@ impl Run<'_> {
         }
         let fence = world.api[node].fence.as_ref();
         let in_phase = seconds(world.now - self.phase_times[node]);
-        let stalled = fence.filter(|it| it.reason.is_stalled_after(in_phase));
+        let stalled = fence.filter(|fence| fence.reason.is_stalled_after(in_phase));
         let released = world.api[node].pod.is_none()
             && matches!(self.phase(node), Some(Phase::Released | Phase::Returning));
-        let unfenced = fence.is_some_and(|it| it.reason == Reason::Unfenced);
-        let is_idle = fence.is_some_and(|it| it.reason == Reason::NothingToRelease);
-        self.coverage.stalled.extend(stalled.map(|it| it.reason));
+        let unfenced = fence.is_some_and(|fence| fence.reason == Reason::Unfenced);
+        let is_idle = fence.is_some_and(|fence| fence.reason == Reason::NothingToRelease);
+        self.coverage
+            .stalled
+            .extend(stalled.map(|fence| fence.reason));
         self.require(
             released || unfenced || (is_idle && world.is_empty(node)) || stalled.is_some(),
             node,
@@ -429,7 +445,7 @@ fn simulate(seed: u64, world: World, coverage: &mut Coverage) {
     run.world.calm();
     for _ in 0..10 {
         for node in nodes.clone() {
-            let reason = run.world.api[node].fence.as_ref().map(|it| it.reason);
+            let reason = run.world.api[node].fence.as_ref().map(|fence| fence.reason);
             let is_off = run.world.hosts[node].on_since.is_none();
             if is_off && reason == Some(Reason::NoProof) && run.world.evidence != Evidence::Machine
             {
@@ -469,8 +485,9 @@ fn simulate_a_thousand(world: fn(u64) -> World) -> Coverage {
             coverage
         })
     });
-    let [a, b] = threads.map(|it| {
-        it.join()
+    let [a, b] = threads.map(|thread| {
+        thread
+            .join()
             .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     });
     Coverage {
@@ -500,7 +517,7 @@ fn a_thousand_random_schedules_keep_the_invariants() {
     }
     let unseen = Reason::ALL
         .iter()
-        .filter(|it| !coverage.reasons.contains(it) && !repair::REASONS.contains(it));
+        .filter(|reason| !coverage.reasons.contains(reason) && !repair::REASONS.contains(reason));
     // These need an earlier release, a changed policy or a false proof.
     let expected = [
         "NotMarked",
@@ -509,5 +526,8 @@ fn a_thousand_random_schedules_keep_the_invariants() {
         "Observing",
         "NotRebooted",
     ];
-    assert_eq!(unseen.map(|it| it.as_str()).collect::<Vec<_>>(), expected);
+    assert_eq!(
+        unseen.map(|reason| reason.as_str()).collect::<Vec<_>>(),
+        expected
+    );
 }

@@ -54,7 +54,7 @@ impl Run<'_> {
             let repaired = recent(world.api[other].repaired_at);
             require(!repaired, "no other node was just repaired");
         }
-        let deleted_at = (world.repairs.as_ref()).and_then(|it| it.deleted_at[node % 2]);
+        let deleted_at = (world.repairs.as_ref()).and_then(|repairs| repairs.deleted_at[node % 2]);
         require(!recent(deleted_at), "no other node was just deleted");
     }
 
@@ -71,7 +71,7 @@ impl Run<'_> {
         require(is_due && api.node.taint.ours, "the release is old enough");
         let drained = api.pod.is_none() && world.now >= api.attached_until;
         require(drained, "nothing is attached");
-        let was_cut = (api.fence.as_ref()).is_some_and(|it| it.power_off_time.is_some());
+        let was_cut = (api.fence.as_ref()).is_some_and(|fence| fence.power_off_time.is_some());
         let stays_off = match world.policies[node % 2].power_on {
             PowerOn::Never => true,
             PowerOn::AfterPowerOff => !was_cut,
@@ -117,11 +117,12 @@ impl Run<'_> {
     pub(crate) fn check_no_endless_repair(&self, node: usize) {
         let world = &self.world;
         let fence = world.api[node].fence.as_ref();
-        let is_open = |it: &&Fence| {
+        let is_open = |fence: &&Fence| {
             let powers_on = world.policies[node % 2].power_on != PowerOn::Never;
-            let is_booting = it.phase == Phase::Returning
-                || (it.phase == Phase::Released && powers_on && it.power_off_time.is_some());
-            (it.repair.is_some() && is_booting) || (it.is_repairing() && !it.phase.has_ended())
+            let is_booting = fence.phase == Phase::Returning
+                || (fence.phase == Phase::Released && powers_on && fence.power_off_time.is_some());
+            (fence.repair.is_some() && is_booting)
+                || (fence.is_repairing() && !fence.phase.has_ended())
         };
         let Some(fence) = fence.filter(is_open) else {
             return;

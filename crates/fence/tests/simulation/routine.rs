@@ -16,7 +16,10 @@ impl World {
         let is_in_service = host.last_answer == now
             && host.runs(now)
             && api.node.ready == Ready::True
-            && api.fence.as_ref().is_none_or(|it| it.phase.has_ended());
+            && api
+                .fence
+                .as_ref()
+                .is_none_or(|fence| fence.phase.has_ended());
         match random.below(8) {
             0 | 1 if is_in_service => {
                 api.cordoned = true;
@@ -57,7 +60,7 @@ impl World {
         let api = &self.api[index];
         // The signs of a shutdown are lost as soon as the fence has stored it.
         let is_stored = api.record.planned
-            && (api.fence.as_ref()).is_some_and(|it| it.heartbeat == api.node.heartbeat);
+            && (api.fence.as_ref()).is_some_and(|fence| fence.heartbeat == api.node.heartbeat);
         let mut found = Circumstances::default();
         found.shut_down = self.hosts[index].shut_down_at.is_some() && !is_stored;
         (found.cordoned, found.being_removed) = (api.cordoned, api.being_removed);
@@ -92,7 +95,9 @@ impl World {
     /// The onset of a condition that no reboot clears.
     pub(crate) fn stale_onset(&self, index: usize) -> Option<i64> {
         let host = &self.hosts[index];
-        host.fault.filter(|_| host.keeps_condition).map(|it| it.1)
+        host.fault
+            .filter(|_| host.keeps_condition)
+            .map(|(_, onset)| onset)
     }
 }
 
@@ -103,7 +108,9 @@ impl Worker {
             return;
         };
         let (now, readings) = (world.now, world.read_power(node));
-        let is_on = readings.iter().any(|it| it.0.power == Power::On);
+        let is_on = readings
+            .iter()
+            .any(|(reading, ..)| reading.power == Power::On);
         self.memory.assess(seconds(now), fence, readings);
         let mut since = self.known_on.map_or(now, |(since, _)| since);
         let has_uptime = is_on && world.evidence != Evidence::Machine;
@@ -170,11 +177,11 @@ impl Run<'_> {
         let world = &self.world;
         let casts_doubt = |other: usize| {
             let fence = world.api[other].fence.as_ref();
-            let repair = fence.filter(|it| it.repair.is_some() && !it.phase.has_ended());
+            let repair = fence.filter(|fence| fence.repair.is_some() && !fence.phase.has_ended());
             let is_unhealthy = world.has_symptoms(other) || repair.is_some();
             (is_unhealthy && !world.is_excused(other))
-                || repair.is_some_and(|it| it.phase != Phase::Pending)
-                || fence.is_some_and(|it| it.last_repair_time.is_some())
+                || repair.is_some_and(|fence| fence.phase != Phase::Pending)
+                || fence.is_some_and(|fence| fence.last_repair_time.is_some())
         };
         world.peers(node).any(casts_doubt) || world.deletion(node).last.is_some()
     }

@@ -261,12 +261,15 @@ impl World {
                     }
                     continue;
                 }
-                api.problem = fault.filter(|it| it.0 == Fault::Problem).map(|it| it.1);
-                let ready = if host.runs(now) && fault.is_none_or(|it| it.0 == Fault::Problem) {
-                    Ready::True
-                } else {
-                    Ready::False
-                };
+                api.problem = fault
+                    .filter(|(kind, _)| *kind == Fault::Problem)
+                    .map(|(_, onset)| onset);
+                let ready =
+                    if host.runs(now) && fault.is_none_or(|(kind, _)| kind == Fault::Problem) {
+                        Ready::True
+                    } else {
+                        Ready::False
+                    };
                 // The kubelet reverts a mark only in its next status loop.
                 if now % 10 == 0 || ready == Ready::False || api.node.ready == Ready::False {
                     api.node.ready = ready;

@@ -53,7 +53,10 @@ impl Mock for Plug {
 
 fn sha256(text: &str) -> String {
     let hash = digest(&SHA256, text.as_bytes());
-    hash.as_ref().iter().map(|it| format!("{it:02x}")).collect()
+    hash.as_ref()
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect()
 }
 
 impl Plug {
@@ -73,7 +76,7 @@ impl Plug {
     fn challenge(&mut self, request: &Request) -> Option<Answer> {
         let field = |name: &str| {
             let mut fields = request.authorization.split([' ', ',']);
-            let value = fields.find_map(|it| it.strip_prefix(name));
+            let value = fields.find_map(|field| field.strip_prefix(name));
             value.unwrap_or_default().trim_matches('"')
         };
         let (nonce, count, client) = (field("nonce="), field("nc="), field("cnonce="));
@@ -254,7 +257,7 @@ async fn every_recipe_reads_and_switches_the_power() {
             setup.device().switch(state).await.unwrap();
             assert_eq!(setup.read().await, Ok(state), "{kind}");
             assert_eq!(setup.device().check(true).await, Ok(state), "{kind}");
-            assert_eq!(setup.server.with(|it| it.is_on), state == State::On);
+            assert_eq!(setup.server.with(|plug| plug.is_on), state == State::On);
         }
     }
 }
@@ -263,11 +266,11 @@ async fn every_recipe_reads_and_switches_the_power() {
 async fn another_plug_is_neither_believed_nor_switched() {
     for kind in RECIPES {
         let setup = Setup::start(kind).await;
-        setup.server.with(|it| it.is_another = true);
+        setup.server.with(|plug| plug.is_another = true);
         assert_eq!(setup.read().await, Err("IdentityMismatch"), "{kind}");
-        setup.server.with(|it| it.is_on = true);
+        setup.server.with(|plug| plug.is_on = true);
         assert!(setup.device().switch(State::Off).await.is_err());
-        assert!(setup.server.with(|it| it.is_on));
+        assert!(setup.server.with(|plug| plug.is_on));
     }
 }
 
@@ -278,16 +281,16 @@ async fn a_plug_that_would_switch_on_by_itself_is_no_proof_and_fails_its_check()
             let setup = Setup::start(kind).await;
             setup
                 .server
-                .with(|it| (it.starts_on, it.has_timer) = settings);
+                .with(|plug| (plug.starts_on, plug.has_timer) = settings);
             assert_eq!(setup.read().await, Err("UnsafeSetting"), "{kind}");
             assert_eq!(setup.device().check(true).await, Ok(State::Off));
-            setup.server.with(|it| it.is_on = true);
+            setup.server.with(|plug| plug.is_on = true);
             assert_eq!(setup.read().await, Ok(State::On));
             let problem = setup.device().check(true).await.unwrap_err();
             assert_eq!(problem.reason, "UnsafeSetting");
             let problem = setup.device().switch(State::Off).await.unwrap_err();
             assert_eq!(problem.reason, "UnsafeSetting");
-            assert!(setup.server.with(|it| it.is_on));
+            assert!(setup.server.with(|plug| plug.is_on));
         }
     }
 }
@@ -296,7 +299,7 @@ async fn a_plug_that_would_switch_on_by_itself_is_no_proof_and_fails_its_check()
 async fn a_welded_relay_is_on_and_fails_its_check() {
     for kind in PLUGS {
         let setup = Setup::start(kind).await;
-        setup.server.with(|it| it.is_welded = true);
+        setup.server.with(|plug| plug.is_welded = true);
         assert_eq!(setup.read().await, Ok(State::On), "{kind}");
         let problem = setup.device().check(true).await.unwrap_err();
         assert_eq!(problem.reason, "RelayStuck");
@@ -307,7 +310,7 @@ async fn a_welded_relay_is_on_and_fails_its_check() {
 async fn a_tasmota_plug_must_measure_while_off_and_save_its_state() {
     let setup = Setup::start("tasmota").await;
     for settings in [(true, false), (false, true)] {
-        (setup.server).with(|it| (it.measures_only_while_on, it.never_saves) = settings);
+        (setup.server).with(|plug| (plug.measures_only_while_on, plug.never_saves) = settings);
         assert_eq!(setup.read().await, Err("UnsafeSetting"));
     }
 }
@@ -317,7 +320,7 @@ async fn a_missing_meter_is_no_proof_and_the_check_finds_it() {
     let mut setup = Setup::start("shelly").await;
     setup.method.http.as_mut().unwrap().status.watts_field = Some("/pm1:0/apower".to_owned());
     assert_eq!(setup.read().await, Err("BadAnswer"));
-    setup.server.with(|it| it.is_on = true);
+    setup.server.with(|plug| plug.is_on = true);
     assert_eq!(setup.read().await, Ok(State::On));
     assert!(setup.device().check(true).await.is_err());
     assert!(setup.device().switch(State::Off).await.is_err());
@@ -333,7 +336,7 @@ async fn a_wrong_password_is_tried_once() {
             .extend(map(&[("password", "wrong"), ("token", "wrong")]));
         assert_eq!(setup.read().await, Err("Unauthorized"), "{kind}");
         let challenges = usize::from(kind == "shelly");
-        assert_eq!(setup.server.with(|it| it.requests), 1 + challenges);
+        assert_eq!(setup.server.with(|plug| plug.requests), 1 + challenges);
     }
 }
 
@@ -346,15 +349,15 @@ async fn a_digest_nonce_is_reused_until_it_expires() {
     }
     setup
         .server
-        .with(|it| assert_eq!((it.nonces, it.requests), (1, 5)));
-    setup.server.with(|it| it.nonces += 1);
+        .with(|plug| assert_eq!((plug.nonces, plug.requests), (1, 5)));
+    setup.server.with(|plug| plug.nonces += 1);
     assert_eq!(device.read().await, Ok(State::Off));
 
     // Neither a downgrade nor an expired nonce is a rejected password.
     let stale = r#"Digest qop="auth", realm="r", nonce="n", algorithm=SHA-256, stale=true"#;
     for challenge in [r#"Basic realm="r""#, stale] {
         let answer = Answer::new(401, "").header(&format!("WWW-Authenticate: {challenge}"));
-        setup.server.with(|it| it.fault = Some(answer));
+        setup.server.with(|plug| plug.fault = Some(answer));
         assert_eq!(setup.read().await, Err("BadAnswer"), "{challenge}");
     }
 }
@@ -385,7 +388,7 @@ async fn only_a_fresh_and_complete_answer_is_proof() {
         (Answer::new(500, &off), bad),
     ];
     for (index, (answer, expected)) in cases.into_iter().enumerate() {
-        setup.server.with(|it| it.fault = Some(answer));
+        setup.server.with(|plug| plug.fault = Some(answer));
         assert_eq!(setup.read().await, expected, "case {index}");
     }
 }
@@ -397,11 +400,11 @@ async fn a_plugs_redirect_is_never_followed() {
         let answer = Answer::new(307, "").header(&format!("Location: {location}"));
         setup
             .server
-            .with(|it| (it.fault, it.requests) = (Some(answer), 0));
+            .with(|plug| (plug.fault, plug.requests) = (Some(answer), 0));
         assert_eq!(setup.read().await, Err("BadAnswer"));
-        assert_eq!(setup.server.with(|it| it.requests), 1);
+        assert_eq!(setup.server.with(|plug| plug.requests), 1);
     }
-    assert_eq!(other.server.with(|it| it.requests), 0);
+    assert_eq!(other.server.with(|plug| plug.requests), 0);
 }
 
 #[tokio::test]
@@ -411,17 +414,21 @@ async fn plain_http_needs_an_accepted_risk_and_a_secret_without_a_ca() {
         &mut setup.method.http.as_mut().unwrap().targets[0]
     }
     let changes: [(Change, _); 5] = [
-        (|it| it.method.accept_risks.clear(), "Unencrypted"),
+        (|setup| setup.method.accept_risks.clear(), "Unencrypted"),
         (
-            |it| it.secret.0.extend(map(&[("ca.crt", "")])),
+            |setup| setup.secret.0.extend(map(&[("ca.crt", "")])),
             "never used for http",
         ),
-        (|it| target(it).url.insert(4, 's'), "no key ca.crt"),
+        (|setup| target(setup).url.insert(4, 's'), "no key ca.crt"),
         (
-            |it| target(it).url.insert_str(7, &format!("admin:{PASSWORD}@")),
+            |setup| {
+                target(setup)
+                    .url
+                    .insert_str(7, &format!("admin:{PASSWORD}@"))
+            },
             "the url must be",
         ),
-        (|it| target(it).identity.clear(), "blank"),
+        (|setup| target(setup).identity.clear(), "blank"),
     ];
     for (change, words) in changes {
         let mut setup = Setup::start("shelly-gen1").await;
@@ -444,5 +451,5 @@ async fn an_invalid_path_is_not_sent_or_quoted() {
         setup.method.http.as_mut().unwrap().status.path = path;
         assert_eq!(setup.read().await, Err("Misconfigured"));
     }
-    assert_eq!(setup.server.with(|it| it.requests), 0);
+    assert_eq!(setup.server.with(|plug| plug.requests), 0);
 }

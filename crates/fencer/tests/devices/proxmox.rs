@@ -111,7 +111,9 @@ impl Cluster {
         let own = line.replace(&format!(" nodes/{}/", self.owner), " owner/");
         Ok(match &*own {
             "GET cluster/status" => match self.quorate {
-                Some(it) => json!([{"type": "cluster", "id": "cluster", "quorate": it}, node]),
+                Some(quorate) => {
+                    json!([{"type": "cluster", "id": "cluster", "quorate": quorate}, node])
+                }
                 None => json!([node]),
             },
             "GET cluster/config/nodes" => self.members.clone(),
@@ -219,7 +221,7 @@ async fn read(device: &Proxmox) -> Result<State, &'static str> {
 }
 
 async fn switch(device: &Proxmox, to: State) -> Result<(), &'static str> {
-    device.switch(to).await.map_err(|it| it.reason)
+    device.switch(to).await.map_err(|error| error.reason)
 }
 
 #[tokio::test]
@@ -230,10 +232,10 @@ async fn only_the_owning_host_can_report_a_vm_as_off() {
         ("stopped", "running", Ok(State::On)),
         ("stopped", "unknown", Err("BadAnswer")),
     ] {
-        host.with(|it| (it.listed["status"], it.status) = (json!(listed), status));
+        host.with(|cluster| (cluster.listed["status"], cluster.status) = (json!(listed), status));
         assert_eq!(read(&vm(&host)).await, expected, "{status}");
     }
-    host.with(|it| (it.status, it.is_owner_dead) = ("stopped", true));
+    host.with(|cluster| (cluster.status, cluster.is_owner_dead) = ("stopped", true));
     assert_eq!(read(&vm(&host)).await, Err("NoAnswer"));
 }
 
@@ -242,7 +244,7 @@ async fn a_vm_is_followed_across_hosts() {
     let host = start().await;
     let vm = vm(&host);
     switch(&vm, State::Off).await.unwrap();
-    host.with(|it| it.owner = "pve2");
+    host.with(|cluster| cluster.owner = "pve2");
     assert_eq!(read(&vm).await, Err("BadAnswer"), "the listing is stale");
     host.with(Cluster::migrate);
     assert_eq!(read(&vm).await, Ok(State::Off));
@@ -251,7 +253,7 @@ async fn a_vm_is_followed_across_hosts() {
         "POST nodes/pve1/qemu/101/status/stop",
         "POST nodes/pve2/qemu/101/status/start",
     ];
-    host.with(|it| assert_eq!(it.commands, expected));
+    host.with(|cluster| assert_eq!(cluster.commands, expected));
 }
 
 #[tokio::test]
@@ -270,25 +272,25 @@ async fn a_hibernated_or_locked_vm_is_neither_off_nor_started() {
     ] {
         let host = start().await;
         for (key, value) in fields {
-            host.with(|it| it.config[key] = json!(value));
+            host.with(|cluster| cluster.config[key] = json!(value));
         }
         assert_eq!(read(&vm(&host)).await, Err(reason), "{fields:?}");
         assert_eq!(switch(&vm(&host), State::On).await, Err(reason));
-        host.with(|it| it.status = "running");
+        host.with(|cluster| cluster.status = "running");
         assert_eq!(read(&vm(&host)).await, Ok(State::On));
         assert_eq!(switch(&vm(&host), State::Off).await, Err(reason));
-        host.with(|it| assert!(it.commands.is_empty()));
+        host.with(|cluster| assert!(cluster.commands.is_empty()));
     }
 }
 
 #[tokio::test]
 async fn a_running_vm_has_an_uptime_and_a_backup_does_not_make_a_stopped_one_run() {
     let host = start().await;
-    host.with(|it| (it.status, it.config["lock"]) = ("running", json!("backup")));
+    host.with(|cluster| (cluster.status, cluster.config["lock"]) = ("running", json!("backup")));
     let reading = vm(&host).read_with_uptime().await.unwrap();
-    assert_eq!(reading.uptime.map(|it| it.as_secs()), Some(11));
+    assert_eq!(reading.uptime.map(|uptime| uptime.as_secs()), Some(11));
     for (run_state, expected) in [("paused", Ok(State::On)), ("prelaunch", Err("Locked"))] {
-        host.with(|it| it.run_state = run_state);
+        host.with(|cluster| cluster.run_state = run_state);
         assert_eq!(read(&vm(&host)).await, expected);
     }
 }
@@ -298,13 +300,16 @@ async fn a_change_during_the_reading_voids_it() {
     type Change = fn(&mut Cluster);
     let changes: [(Change, _); 4] = [
         (Cluster::migrate, "Changed"),
-        (|it| it.config["vmstate"] = json!("local:state"), "Changed"),
-        (|it| it.quorate = Some(0), "NoQuorum"),
-        (|it| it.config = json!({}), "BadAnswer"),
+        (
+            |cluster| cluster.config["vmstate"] = json!("local:state"),
+            "Changed",
+        ),
+        (|cluster| cluster.quorate = Some(0), "NoQuorum"),
+        (|cluster| cluster.config = json!({}), "BadAnswer"),
     ];
     for (change, reason) in changes {
         let host = start().await;
-        host.with(|it| it.after_status = Some(change));
+        host.with(|cluster| cluster.after_status = Some(change));
         assert_eq!(read(&vm(&host)).await, Err(reason));
     }
 }
@@ -312,21 +317,21 @@ async fn a_change_during_the_reading_voids_it() {
 #[tokio::test]
 async fn a_host_without_quorum_is_not_believed() {
     let (outdated, current) = (start().await, start().await);
-    current.with(|it| it.status = "running");
+    current.with(|cluster| cluster.status = "running");
     current.with(Cluster::migrate);
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let silent_url = format!("https://{}", silent.local_addr().unwrap());
     let urls = [silent_url, outdated.url.clone(), current.url.clone()];
     let ca = outdated.certificate.clone() + &current.certificate;
     for quorate in [Some(0), None] {
-        outdated.with(|it| it.quorate = quorate);
+        outdated.with(|cluster| cluster.quorate = quorate);
         assert_eq!(read(&vm(&outdated)).await, Err("NoQuorum"));
         assert_eq!(switch(&vm(&outdated), State::Off).await, Err("NoQuorum"));
         assert_eq!(read(&device(&urls, &ca, PASSWORD)).await, Ok(State::On));
     }
     let check = device(&urls[1..], &ca, PASSWORD).check(false).await;
     assert_eq!(check.unwrap_err().reason, "HostUnusable");
-    outdated.with(|it| it.members = json!([]));
+    outdated.with(|cluster| cluster.members = json!([]));
     assert_eq!(read(&vm(&outdated)).await, Ok(State::Off), "a single host");
 }
 
@@ -335,14 +340,17 @@ async fn another_vm_is_neither_believed_nor_switched() {
     type Change = fn(&mut Cluster);
     let changes: [(Change, _); 5] = [
         (
-            |it| it.config["smbios1"] = json!(format!("uuid={}", UUID.replace('f', "0"))),
+            |cluster| cluster.config["smbios1"] = json!(format!("uuid={}", UUID.replace('f', "0"))),
             "UUIDMismatch",
         ),
-        (|it| it.config = json!({"name": "db-1"}), "BadAnswer"),
-        (|it| it.listed["type"] = json!("lxc"), "NotFound"),
-        (|it| it.listed["vmid"] = json!(102), "NotFound"),
         (
-            |it| (it.owner, it.listed["node"]) = ("a/../b", json!("a/../b")),
+            |cluster| cluster.config = json!({"name": "db-1"}),
+            "BadAnswer",
+        ),
+        (|cluster| cluster.listed["type"] = json!("lxc"), "NotFound"),
+        (|cluster| cluster.listed["vmid"] = json!(102), "NotFound"),
+        (
+            |cluster| (cluster.owner, cluster.listed["node"]) = ("a/../b", json!("a/../b")),
             "BadAnswer",
         ),
     ];
@@ -351,16 +359,18 @@ async fn another_vm_is_neither_believed_nor_switched() {
         host.with(change);
         assert_eq!(read(&vm(&host)).await, Err(reason));
         assert_eq!(switch(&vm(&host), State::Off).await, Err(reason));
-        host.with(|it| assert!(it.commands.is_empty()));
+        host.with(|cluster| assert!(cluster.commands.is_empty()));
     }
 }
 
 #[tokio::test]
 async fn a_command_reports_the_result_of_its_task() {
     let host = start().await;
-    host.with(|it| it.task_polls = 1);
+    host.with(|cluster| cluster.task_polls = 1);
     assert_eq!(switch(&vm(&host), State::Off).await, Ok(()));
-    host.with(|it| it.exit_status = "can't lock file '/var/lock/qemu-server/lock-101.conf'");
+    host.with(|cluster| {
+        cluster.exit_status = "can't lock file '/var/lock/qemu-server/lock-101.conf'"
+    });
     assert_eq!(switch(&vm(&host), State::Off).await, Err("CannotSwitch"));
 }
 
@@ -418,10 +428,15 @@ async fn the_token_needs_tls_its_secret_and_privileges() {
         assert!(Proxmox::new(urls, 101, UUID, &secret).is_err());
     }
 
-    let check = async |switches| vm(&host).check(switches).await.map_err(|it| it.reason);
-    host.with(|it| it.status = "running");
+    let check = async |switches| {
+        vm(&host)
+            .check(switches)
+            .await
+            .map_err(|error| error.reason)
+    };
+    host.with(|cluster| cluster.status = "running");
     assert_eq!(check(true).await, Ok(State::On));
-    host.with(|it| it.privileges = json!({"VM.Audit": 1}));
+    host.with(|cluster| cluster.privileges = json!({"VM.Audit": 1}));
     assert_eq!(check(true).await, Err("CannotSwitch"));
     assert_eq!(check(false).await, Ok(State::On));
     assert_eq!(switch(&vm(&host), State::Off).await, Err("Forbidden"));

@@ -150,23 +150,23 @@ async fn serve(
     let path = head.split(' ').nth(1).unwrap();
     let location = behaviour.lock().unwrap().redirects.get(path).cloned();
     let (code, answer) = {
-        let mut it = behaviour.lock().unwrap();
-        it.requests += 1;
+        let mut mock = behaviour.lock().unwrap();
+        mock.requests += 1;
         match head.split(" HTTP").next().unwrap() {
-            // Like some real BMCs, it repeats the request in its error.
+            // Like some real BMCs, mock repeats the request in its error.
             _ if !head.contains(LOGIN) => (401, json!(head)),
             "GET /forbidden" => (403, Value::Null),
             _ if location.is_some() => (308, Value::Null),
-            _ if it.resources.contains_key(path) => (200, it.resources[path].clone()),
+            _ if mock.resources.contains_key(path) => (200, mock.resources[path].clone()),
             "GET /redfish/v1/" => (200, json!({"Systems": {"@odata.id": "/systems"}})),
             "GET /systems" => (
                 200,
-                json!({"Members": vec![json!({"@odata.id": "/systems/1"}); it.systems]}),
+                json!({"Members": vec![json!({"@odata.id": "/systems/1"}); mock.systems]}),
             ),
-            "GET /systems/1" | "GET /systems/1/" => (it.get_code, it.system.clone()),
+            "GET /systems/1" | "GET /systems/1/" => (mock.get_code, mock.system.clone()),
             "POST /reset" | "POST /reset/" => {
-                it.resets.push(serde_json::from_slice(&body).unwrap());
-                (it.post_code, json!(PASSWORD))
+                mock.resets.push(serde_json::from_slice(&body).unwrap());
+                (mock.post_code, json!(PASSWORD))
             }
             _ => (404, Value::Null),
         }
@@ -205,7 +205,7 @@ async fn only_the_state_off_is_off() {
         (json!("off"), None),
         (Value::Null, None),
     ] {
-        bmc.set(|it| it.system["PowerState"] = state.clone());
+        bmc.set(|mock| mock.system["PowerState"] = state.clone());
         assert_eq!(bmc.usual_device().read().await.ok(), read, "{state}");
     }
     assert!(bmc.resets().is_empty());
@@ -221,7 +221,7 @@ async fn commands_are_force_off_and_on_and_a_rejection_is_an_error() {
         [json!({"ResetType": "ForceOff"}), json!({"ResetType": "On"})]
     );
     for code in [400, 409, 500, 503] {
-        bmc.set(|it| it.post_code = code);
+        bmc.set(|mock| mock.post_code = code);
         let problem = bmc.usual_device().switch(State::Off).await.unwrap_err();
         assert_eq!(
             problem.message,
@@ -238,12 +238,12 @@ async fn an_error_is_no_proof_even_if_its_body_says_off() {
         "Unauthorized"
     );
     for code in [302, 400, 404, 409, 500, 503] {
-        bmc.set(|it| it.get_code = code);
+        bmc.set(|mock| mock.get_code = code);
         assert_eq!(failure(&bmc.usual_device()).await, "BadAnswer");
     }
-    bmc.set(|it| (it.get_code, it.system["Oem"]) = (200, json!("x".repeat(2 << 20))));
+    bmc.set(|mock| (mock.get_code, mock.system["Oem"]) = (200, json!("x".repeat(2 << 20))));
     assert_eq!(failure(&bmc.usual_device()).await, "NoAnswer");
-    bmc.set(|it| it.silent = true);
+    bmc.set(|mock| mock.silent = true);
     let device = bmc.usual_device();
     assert!(
         tokio::time::timeout(Duration::from_millis(500), device.read())
@@ -263,19 +263,19 @@ async fn another_machine_is_neither_believed_nor_switched() {
         (json!("00000000-0000-0000-0000-000000000000"), "BadAnswer"),
         (Value::Null, "BadAnswer"),
     ] {
-        bmc.set(|it| it.system["UUID"] = uuid);
+        bmc.set(|mock| mock.system["UUID"] = uuid);
         assert_eq!(failure(&bmc.usual_device()).await, reason);
         assert!(bmc.usual_device().switch(State::Off).await.is_err());
     }
     assert!(bmc.resets().is_empty());
-    bmc.set(|it| it.system["UUID"] = json!("33221100-5544-7766-8899-aabbccddeeff"));
+    bmc.set(|mock| mock.system["UUID"] = json!("33221100-5544-7766-8899-aabbccddeeff"));
     assert_eq!(bmc.usual_device().read().await, Ok(State::Off));
 }
 
 #[tokio::test]
 async fn one_of_several_systems_needs_its_path() {
     let bmc = Bmc::start("127.0.0.1").await;
-    bmc.set(|it| it.systems = 2);
+    bmc.set(|mock| mock.systems = 2);
     assert_eq!(failure(&bmc.usual_device()).await, "Misconfigured");
     assert_eq!(
         bmc.device("/systems/1", PASSWORD, &bmc.ca).read().await,
@@ -287,7 +287,7 @@ async fn one_of_several_systems_needs_its_path() {
 async fn a_link_to_another_host_is_not_followed() {
     let (bmc, other) = (Bmc::start("127.0.0.1").await, Bmc::start("127.0.0.1").await);
     let target = json!({"target": format!("{}/reset", other.url)});
-    bmc.set(|it| it.system["Actions"]["#ComputerSystem.Reset"] = target);
+    bmc.set(|mock| mock.system["Actions"]["#ComputerSystem.Reset"] = target);
     assert_eq!(
         bmc.usual_device()
             .switch(State::Off)
@@ -329,7 +329,7 @@ fn reference(path: &str) -> Value {
 #[tokio::test]
 async fn a_system_is_not_off_while_its_own_chassis_has_power() {
     let bmc = Bmc::start("127.0.0.1").await;
-    bmc.set(|it| it.system["Links"] = json!({"Chassis": [reference("/chassis")]}));
+    bmc.set(|mock| mock.system["Links"] = json!({"Chassis": [reference("/chassis")]}));
     assert_eq!(failure(&bmc.usual_device()).await, "BadAnswer");
     let two = json!({"ComputerSystems": [{}, {}]});
     for (chassis, is_off) in [
@@ -346,8 +346,12 @@ async fn a_system_is_not_off_while_its_own_chassis_has_power() {
             false,
         ),
     ] {
-        bmc.set(|it| drop(it.resources.insert("/chassis", chassis.clone())));
-        let read = bmc.usual_device().read().await.map_err(|it| it.reason);
+        bmc.set(|mock| drop(mock.resources.insert("/chassis", chassis.clone())));
+        let read = bmc
+            .usual_device()
+            .read()
+            .await
+            .map_err(|error| error.reason);
         assert_eq!(
             read,
             is_off.then_some(State::Off).ok_or("ChassisOn"),
@@ -363,35 +367,37 @@ async fn a_system_is_not_off_while_its_own_chassis_has_power() {
 #[tokio::test]
 async fn a_chassis_that_the_account_may_not_read_is_no_proof_and_no_rejected_login() {
     let bmc = Bmc::start("127.0.0.1").await;
-    bmc.set(|it| it.system["Links"] = json!({"Chassis": [reference("/forbidden")]}));
+    bmc.set(|mock| mock.system["Links"] = json!({"Chassis": [reference("/forbidden")]}));
     assert_eq!(failure(&bmc.usual_device()).await, "ChassisForbidden");
 }
 
 #[tokio::test]
 async fn a_redirect_is_followed_only_on_the_same_host_and_paths_are_found_once() {
     let (bmc, other) = (Bmc::start("127.0.0.1").await, Bmc::start("127.0.0.1").await);
-    let redirect = |from, to: String| bmc.set(|it| drop(it.redirects.insert(from, to)));
+    let redirect = |from, to: String| bmc.set(|mock| drop(mock.redirects.insert(from, to)));
     redirect("/systems/1", format!("{}/systems/1/", bmc.url));
     redirect("/reset", "/reset/".to_owned());
     let device = bmc.usual_device();
     device.switch(State::Off).await.unwrap();
     assert_eq!(bmc.resets().len(), 1);
-    bmc.set(|it| it.requests = 0);
+    bmc.set(|mock| mock.requests = 0);
     assert_eq!(device.read().await, Ok(State::Off));
-    bmc.set(|it| assert_eq!(it.requests, 1));
+    bmc.set(|mock| assert_eq!(mock.requests, 1));
 
     let elsewhere = format!("{}/systems/1", other.url);
     for to in [&elsewhere, &elsewhere["https:".len()..], "/systems/1"] {
         redirect("/systems/1", to.to_owned());
         assert_eq!(failure(&bmc.usual_device()).await, "BadAnswer", "{to}");
     }
-    other.set(|it| assert_eq!(it.requests, 0));
+    other.set(|mock| assert_eq!(mock.requests, 0));
 }
 
 #[tokio::test]
 async fn a_system_without_a_uuid_is_identified_by_its_serial_number() {
     let bmc = Bmc::start("127.0.0.1").await;
-    bmc.set(|it| (it.system["UUID"], it.system["SerialNumber"]) = (Value::Null, json!("S1  ")));
+    bmc.set(|mock| {
+        (mock.system["UUID"], mock.system["SerialNumber"]) = (Value::Null, json!("S1  "))
+    });
     let secret = map(&[
         ("username", "admin"),
         ("password", PASSWORD),
@@ -418,9 +424,9 @@ async fn the_check_finds_an_account_that_cannot_switch_the_power() {
         bmc.usual_device()
             .check(switches)
             .await
-            .map_err(|it| it.reason)
+            .map_err(|error| error.reason)
     };
-    bmc.set(|it| it.system["PowerState"] = json!("On"));
+    bmc.set(|mock| mock.system["PowerState"] = json!("On"));
     assert_eq!(check(true).await, Ok(State::On), "the API does not tell");
 
     let root = json!({"Systems": reference("/systems"), "AccountService": reference("/service")});
@@ -438,15 +444,15 @@ async fn the_check_finds_an_account_that_cannot_switch_the_power() {
             json!({"AssignedPrivileges": ["Login", "ConfigureSelf"]}),
         ),
     ];
-    bmc.set(|it| it.resources.extend(resources));
+    bmc.set(|mock| mock.resources.extend(resources));
     assert_eq!(check(true).await, Err("CannotSwitch"));
     assert_eq!(check(false).await, Ok(State::On));
     let operator = json!({"AssignedPrivileges": ["Login", "ConfigureComponents"]});
-    bmc.set(|it| drop(it.resources.insert("/role", operator)));
+    bmc.set(|mock| drop(mock.resources.insert("/role", operator)));
     assert_eq!(check(true).await, Ok(State::On));
 
     let reset = json!({"target": "/reset", "ResetType@Redfish.AllowableValues": ["On"]});
-    bmc.set(|it| it.system["Actions"]["#ComputerSystem.Reset"] = reset);
+    bmc.set(|mock| mock.system["Actions"]["#ComputerSystem.Reset"] = reset);
     assert_eq!(check(true).await, Err("CannotSwitch"));
     assert!(bmc.resets().is_empty());
 }
@@ -457,7 +463,7 @@ fn ancient_certificate(key: &KeyPair) -> Vec<u8> {
     let mut params = CertificateParams::default();
     params.not_after = rcgen::date_time_ymd(2010, 1, 1);
     let mut der = params.self_signed(key).unwrap().der().to_vec();
-    let at = der.windows(5).position(|it| it == VERSION_3).unwrap();
+    let at = der.windows(5).position(|bytes| bytes == VERSION_3).unwrap();
     der[at + 4] = 0;
     der
 }

@@ -19,7 +19,7 @@ pub(crate) fn recipe(name: &str) -> Method {
         let yaml = block.split("```").next().unwrap();
         serde_saphyr::from_str::<Vec<Value>>(yaml).unwrap()
     });
-    serde_json::from_value(methods.find(|it| it["name"] == name).unwrap()).unwrap()
+    serde_json::from_value(methods.find(|method| method["name"] == name).unwrap()).unwrap()
 }
 
 pub(crate) struct Request {
@@ -112,7 +112,7 @@ async fn serve(
         return Ok(());
     };
     let header = |name: &str| head.lines().find_map(|line| line.strip_prefix(name));
-    let mut body = vec![0; header("Content-Length: ").map_or(0, |it| it.parse().unwrap())];
+    let mut body = vec![0; header("Content-Length: ").map_or(0, |length| length.parse().unwrap())];
     stream.read_exact(&mut body).await?;
     let answer = mock.lock().unwrap().answer(&Request {
         line: line.to_owned(),
