@@ -6,7 +6,7 @@ use swimlet_protocol::Moment;
 
 use crate::constants::{
     HEARTBEAT_LOOK, HEARTBEAT_LOOK_FIRST, HEARTBEAT_LOOKS_PER_SECOND, HEARTBEAT_READS_MAX,
-    LEASE_FRESH, LEASE_READ_INTERVAL, LEASE_READS_MAX,
+    LEASE_READ_INTERVAL, LEASE_READS_MAX,
 };
 use crate::input::LeaseRead;
 use crate::nodes::Nodes;
@@ -38,15 +38,7 @@ impl LeaseReads {
         if node.is_marked() || !node.heartbeats.read_is_due(now, interval) {
             return false;
         }
-        // The periodic reads of many waiting cases must not take every turn from a case that is about to be marked.
-        let is_first = node.heartbeats.read_is_due(now, Duration::MAX);
-        let is_periodic = !is_first && interval > LEASE_FRESH;
-        let limit = if is_periodic {
-            LEASE_READS_MAX / 2
-        } else {
-            LEASE_READS_MAX
-        };
-        if self.in_flight >= limit {
+        if self.in_flight >= LEASE_READS_MAX {
             self.postponed += 1;
             return false;
         }

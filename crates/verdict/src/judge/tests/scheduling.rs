@@ -1,11 +1,7 @@
 //! When the judge ticks.
 
 use super::*;
-use crate::constants::{
-    FEW_CASES_MAX, LEASE_FRESH, LEASE_READ_INTERVAL, TICK_AWAITED, TICK_MIN, TICK_OPEN,
-};
-use crate::leases::LeaseReads;
-use crate::outbox::Outbox;
+use crate::constants::{FEW_CASES_MAX, TICK_AWAITED, TICK_MIN, TICK_OPEN};
 
 fn ms(millis: u64) -> Moment {
     at(0) + Duration::from_millis(millis)
@@ -91,16 +87,4 @@ fn a_late_judge_pauses_between_ticks_even_for_an_awaited_input() {
         judge.on_lease(&node(0).seen.node, crate::LeaseRead::None);
         assert_eq!(judge.next_wake(), Some(at(100) + gap));
     }
-}
-
-#[test]
-fn periodic_lease_reads_leave_room_for_those_that_marks_wait_for() {
-    let (mut leases, mut outbox) = (LeaseReads::default(), Outbox::default());
-    let reads = [LEASE_READ_INTERVAL, LEASE_FRESH].map(|interval| {
-        let mut waiting = Vec::from_iter((0..100).map(node));
-        waiting.iter_mut().for_each(|node| node.read_lease(0, 1));
-        waiting.retain_mut(|node| leases.request(at(10), node, interval, &mut outbox));
-        waiting.len()
-    });
-    assert_eq!(reads, [32, 32]);
 }
