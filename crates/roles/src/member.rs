@@ -163,12 +163,8 @@ impl Member {
     /// Returns the latest time at which to send [`Input::Wake`]. Deliver pending packets first.
     #[must_use]
     pub fn next_wake(&self) -> Moment {
-        let wakes = self
-            .mesh
-            .next_wake()
-            .into_iter()
-            .chain(self.unsent.dials_due());
-        wakes.fold(self.verifier_due(), Moment::min)
+        let due = self.verifier_due();
+        self.mesh.next_wake().map_or(due, |wake| wake.min(due))
     }
 
     /// Returns the SWIM state machine.
@@ -284,7 +280,6 @@ impl Member {
                 self.feed_verifier(now, verifier::Input::OtherSubjects);
             }
         }
-        self.dial_for_unsent(now);
         if self.verifier_due() <= now {
             self.feed_verifier(now, verifier::Input::Wake);
         }
@@ -295,18 +290,10 @@ impl Member {
             self.push_output(Output::Send { to, frame });
             return;
         }
-        if self.mesh.member(to).is_some() {
-            self.unsent.queue(now, to, frame);
-            self.dial_for_unsent(now);
-        }
-    }
-
-    fn dial_for_unsent(&mut self, now: Moment) {
-        for peer in self.unsent.take_dials(now, self.mesh.delay()) {
-            let Some(known) = self.mesh.member(peer) else {
-                self.unsent.discard(peer);
-                continue;
-            };
+        let Some(known) = self.mesh.member(to) else {
+            return;
+        };
+        if self.unsent.queue(now, to, frame) {
             let peer = self.identity(&known.record);
             let addresses = known.record.addresses.to_vec();
             self.push_output(Output::Dial { peer, addresses });

@@ -284,31 +284,3 @@ fn a_port_check_carries_the_expected_node_name() {
     });
     assert!(named, "{outputs:?}");
 }
-
-#[test]
-fn the_dials_for_many_frames_begin_in_slices() {
-    let mut me = member(Role::Aggregator);
-    let peers: Vec<_> = (2..22).map(|number| record(Role::Agent, number)).collect();
-    for peer in &peers {
-        introduce(&mut me, START, peer);
-    }
-    let dials = |outputs: Vec<Output>| {
-        outputs
-            .iter()
-            .filter(|output| matches!(output, Output::Dial { .. }))
-            .count()
-    };
-    let mut at_once = 0;
-    for to in peers.iter().map(|peer| peer.key(&cluster())) {
-        let frame = verify(1, to);
-        at_once += dials(step(&mut me, START, Input::Send { to, frame }));
-    }
-    let later = [4, 5, 10].map(|ms| {
-        dials(step(
-            &mut me,
-            START + Duration::from_millis(ms),
-            Input::Wake,
-        ))
-    });
-    assert_eq!((at_once, later), (8, [0, 8, 4]));
-}
