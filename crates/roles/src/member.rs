@@ -261,8 +261,10 @@ impl Member {
                 }
             }
             frame => {
-                let is_probe_or_ack = matches!(frame, Frame::Ack(_) | Frame::Probe(_));
-                if is_probe_or_ack && self.role == Role::Aggregator {
+                // An agent that observes its aggregator sends no keepalives, so its reports count too.
+                let is_periodic =
+                    matches!(frame, Frame::Ack(_) | Frame::Probe(_) | Frame::Reports(_));
+                if is_periodic && self.role == Role::Aggregator {
                     self.emit(Event::Heard(from));
                 }
                 self.mesh.handle(now, MeshInput::Frame { from, frame });

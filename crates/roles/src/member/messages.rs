@@ -135,8 +135,8 @@ pub enum Event {
         /// The verifier's results.
         answers: Verified,
     },
-    /// A link to this member was established. Aggregators also get this event for its probes and
-    /// acks.
+    /// A link to this member was established. Aggregators also get this event for its probes, acks
+    /// and self-check reports.
     Heard(MemberKey),
     /// Another aggregator reported how much of the cluster it sees.
     View {

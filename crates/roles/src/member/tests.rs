@@ -101,6 +101,17 @@ fn verified_sent(outputs: &[Output]) -> Vec<(MemberKey, Verified)> {
     outputs.iter().filter_map(sent).collect()
 }
 
+/// The judge requests an agent's proof check when it hears the agent.
+#[test]
+fn an_aggregator_hears_the_sender_of_a_report() {
+    let (mut me, agent) = (member(Role::Aggregator), record(Role::Agent, 9));
+    link_up(&mut me, START, &agent);
+    let reports = Frame::Reports(Bounded::default());
+    let outputs = step(&mut me, START, frame_from(&agent, reports));
+    let heard = Event::Heard(agent.key(&cluster()));
+    assert_eq!(outputs, [Output::Event(heard)]);
+}
+
 /// A compromised node must not be able to make other members connect to ports.
 #[test]
 fn only_an_aggregator_may_request_verification() {
