@@ -16,10 +16,13 @@ use crate::event::{Event, KubeletJob, KubeletTask};
 use crate::fault::KubeletState;
 use crate::fault_count::FaultCount;
 use crate::host::Stalled;
-use crate::record::NodeId;
+use crate::record::{NodeId, Truth};
+use crate::truth::last_held;
 use crate::units::Span;
 use watch::PodWatch;
 
+/// The least time from a host's boot until its API server has clients.
+const API_SERVER_START: Duration = Duration::from_secs(10);
 /// How often a kubelet computes its status.
 const STATUS_PERIOD: Duration = Duration::from_secs(10);
 /// Renewals per Lease duration.
@@ -164,10 +167,16 @@ impl Kubelets {
             return;
         }
         let servers = usize::from(env.topology().api_servers);
+        // Clients leave a server that has stopped answering, and none uses one that is still starting.
+        let serves = |truth: &Truth| truth.power && !truth.frozen && !truth.sick;
+        let served_until = last_held(env.truth.history(lost), env.now(), API_SERVER_START, serves);
+        let Some(lost_at) = served_until else {
+            return;
+        };
         // Node `i` uses API server `i % servers`. The first of these is the lost node itself.
         let clients = self.kubelets[lost.0 as usize..].iter_mut().step_by(servers);
         for kubelet in clients.skip(1) {
-            kubelet.watch.lose_server(env.now(), &mut env.net);
+            kubelet.watch.lose_server(lost_at, &mut env.net);
         }
     }
 

@@ -34,8 +34,8 @@ impl PodWatch {
         self.faults.set(on);
     }
 
-    pub(super) fn lose_server(&mut self, now: Moment, net: &mut Net) {
-        let until = now + RECONNECT_MIN + net.random(RECONNECT_SPREAD);
+    pub(super) fn lose_server(&mut self, lost_at: Moment, net: &mut Net) {
+        let until = lost_at + RECONNECT_MIN + net.random(RECONNECT_SPREAD);
         self.outage_until = self.outage_until.max(until);
     }
 }
