@@ -316,6 +316,9 @@ impl ApiServer {
             Operation::GetNode(of) => {
                 env.recorder.count().api_reads += 1;
                 let node = env.hosts.named(&of.name);
+                if let Some(node) = node {
+                    self.store.record_read(node, env.now());
+                }
                 Reply::Node(node.and_then(|node| self.store.get(node)))
             }
             Operation::Patch {

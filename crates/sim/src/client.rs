@@ -555,11 +555,13 @@ impl KubeClient {
                 if matches!(end, End::PodsOnly(Mode::Enforce))
                     && let Some(node) = env.hosts.named(&decision.node.name)
                 {
+                    let evidence_began = self.clock.global(decision.evidence.began);
                     env.record(What::PodsMarked {
                         by: self.me,
                         node,
-                        evidence_began: self.clock.global(decision.evidence.began),
-                        kubelet_wrote: api.store().kubelet_wrote(node),
+                        evidence_began,
+                        // No precondition can cover a status update that follows the read.
+                        kubelet_wrote: api.store().kubelet_wrote_as_read(node, evidence_began),
                     });
                 }
                 let ended = self.writes.ended(self.now(env), decision, end.outcome());

@@ -140,7 +140,7 @@ pub enum What {
         node: NodeId,
         /// When the evidence began, on the world's clock.
         evidence_began: Moment,
-        /// When the kubelet last wrote the Node's status.
+        /// When the kubelet had last written the Node's status, as of the aggregator's read.
         kubelet_wrote: Option<Moment>,
     },
     /// A decision did not result in a mark.

@@ -51,6 +51,8 @@ struct StoredNode {
     lease: Option<Duration>,
     /// When the kubelet last wrote the Node's status.
     kubelet_wrote: Option<Moment>,
+    /// When an aggregator last read the Node, and `kubelet_wrote` as it was then.
+    last_read: Option<(Moment, Option<Moment>)>,
     /// When the kubelet last renewed its Lease or wrote its status.
     last_heartbeat: Moment,
     /// From when the kubelet's watch can show the heartbeat request in the status, if there is one.
@@ -165,6 +167,19 @@ impl Store {
         self.object(node)?.kubelet_wrote
     }
 
+    pub(crate) fn record_read(&mut self, node: NodeId, now: Moment) {
+        if let Some(object) = self.object_mut(node) {
+            object.last_read = Some((now, object.kubelet_wrote));
+        }
+    }
+
+    /// Like [`Self::kubelet_wrote`], as of the latest read if there was one after `since`.
+    pub(crate) fn kubelet_wrote_as_read(&self, node: NodeId, since: Moment) -> Option<Moment> {
+        let object = self.object(node)?;
+        let read = object.last_read.filter(|(read_at, _)| *read_at > since);
+        read.map_or(object.kubelet_wrote, |(_, wrote)| wrote)
+    }
+
     pub(crate) fn request_visible_at(&self, node: NodeId) -> Option<Moment> {
         self.object(node)?.request_visible_at
     }
@@ -202,6 +217,7 @@ impl Store {
             renewed_us: 0,
             lease: new.lease,
             kubelet_wrote: None,
+            last_read: None,
             last_heartbeat: now,
             request_visible_at: None,
         };
