@@ -145,6 +145,10 @@ pub trait Facts {
     fn watches_since(&self, _node: NodeId) -> Option<Moment> {
         None
     }
+    /// Returns whether the node's kubelet has shown that it runs without answering the request in its Node.
+    fn has_outlived_node_request(&self, _node: NodeId) -> bool {
+        false
+    }
     /// Returns whether the node has an agent pod whose status shows that its container does not run.
     fn has_stopped_agent_pod(&self, _node: NodeId) -> bool {
         false

@@ -16,6 +16,8 @@ use crate::fault_count::FaultCount;
 use crate::host::{KUBELET_PORT, wall_clock, zone_name};
 use crate::record::NodeId;
 
+/// The time after which client-go has replaced a dead connection.
+const WATCH_STALL_MAX: Duration = Duration::from_secs(45);
 /// The reason that the node lifecycle controller sets with `Ready=Unknown`.
 const IN_TREE_REASON: &str = "NodeStatusUnknown";
 
@@ -182,6 +184,14 @@ impl Store {
 
     pub(crate) fn request_visible_at(&self, node: NodeId) -> Option<Moment> {
         self.object(node)?.request_visible_at
+    }
+
+    /// Whether the kubelet sent a heartbeat long after a request that it has still not answered.
+    pub(crate) fn has_outlived_request(&self, node: NodeId) -> bool {
+        self.object(node).is_some_and(|object| {
+            let is_outlived = |visible_at| object.last_heartbeat > visible_at + WATCH_STALL_MAX;
+            object.request_visible_at.is_some_and(is_outlived)
+        })
     }
 
     /// Stores a heartbeat request, or resets it with `None`.

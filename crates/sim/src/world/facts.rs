@@ -86,6 +86,10 @@ impl Facts for World {
         self.kubelets.watches_since(self.now(), node)
     }
 
+    fn has_outlived_node_request(&self, node: NodeId) -> bool {
+        self.api.store().has_outlived_request(node)
+    }
+
     fn has_stopped_agent_pod(&self, node: NodeId) -> bool {
         self.api.pods().is_stopped(node)
     }

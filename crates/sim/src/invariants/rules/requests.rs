@@ -117,7 +117,9 @@ impl Rules {
             && self.settings.kubelet_lag(node, interval.from) <= LAG_MAX
             && self.settings.status_loop(node, interval.from).is_none()
             && !facts.loses_api_packets(node);
-        requests.silence_counts = path_works && interval.always(node, tls_is_no_proof);
+        requests.silence_counts = path_works
+            && interval.always(node, tls_is_no_proof)
+            && !facts.has_outlived_node_request(node);
         requests
     }
 }
