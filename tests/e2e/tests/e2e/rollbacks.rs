@@ -7,7 +7,7 @@ use serde_json::json;
 use swimlet_e2e::{Mode, NAMESPACE, Release, SOON, Setup, World};
 use swimlet_protocol::Role;
 use swimlet_rig::eventually;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 use crate::chart::upgrade;
 use crate::pause::annotate_lease;
@@ -17,6 +17,9 @@ const ROLLED_BACK: &str = "swimlet_etcd_rolled_back";
 const NOT_REVERTED: &str = "swimlet_mark_not_reverted_nodes";
 /// More revisions than the cluster writes by itself during the test.
 const BACKUP_AGE: u64 = 2_000;
+/// A mark can wait this long after an outage of the API server. A kubelet that is cut off for 45 s drops
+/// its connection, and then refreshes the stale cache that the test needs.
+const SLOW_MARKS_FOR: Duration = Duration::from_secs(55);
 
 /// Helm's revision 1 observes and revision 2 enforces. No aggregator can move to the fourth node.
 pub(crate) async fn cluster() -> World {
@@ -42,10 +45,12 @@ pub(crate) async fn etcd_restored(mut world: World) -> World {
     let lost_revision = world.control_plane.raise_etcd_revision(100).await.unwrap();
     assert_eq!(world.metric_sum(ROLLED_BACK).await as u8, 0);
     world.control_plane.restore_etcd().await.unwrap();
+    let restored_at = Instant::now();
     world.reconnect().await;
     wait_metric(&world, ROLLED_BACK, 3).await;
     wait_output(&world, &["doctor"], "restart every kubelet").await;
 
+    sleep_until(restored_at + SLOW_MARKS_FOR).await;
     world.wait_healthy().await;
     let standby = if world.leader().await.name() == "node-2" {
         2
