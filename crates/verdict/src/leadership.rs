@@ -181,3 +181,6 @@ impl Leadership {
             && others.all(|(_, other)| !other.heard_at.is_within(now, HEARD_WITHIN))
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -349,3 +349,6 @@ impl Census {
 pub(crate) fn is_many(nodes: usize, all: usize) -> bool {
     nodes >= GRADED_NODES_MIN && GRADED_SHARE.exceeded_by(nodes, all)
 }
+
+#[cfg(test)]
+mod tests;

@@ -235,3 +235,51 @@ fn a_missing_echo_is_no_evidence_against_a_kubelet_with_other_heartbeats() {
     node.renew_lease(18);
     assert_eq!(node.unanswered_since(), None);
 }
+
+#[test]
+fn a_host_is_no_witness_against_itself() {
+    assert!(node(0).can_accuse(&node(1)));
+    assert!(!node(0).can_accuse(&node(0)));
+}
+
+#[test]
+fn a_silence_is_undecided_until_a_mark_or_the_kubelet_settles_it() {
+    each_causes(
+        &node(0),
+        Node::is_undecided,
+        &[|node| node.miss(10), |node| node.confirm(10)],
+    );
+    each_prevents(
+        &after(|node| node.miss(10)),
+        Node::is_undecided,
+        &[
+            |node| node.marks.decide(queued(Verdict::Unreachable)),
+            |node| node.objections.refute_witnesses(),
+        ],
+    );
+}
+
+#[test]
+fn only_the_rounds_of_an_undecided_case_expire() {
+    each_causes(
+        &after(|node| node.verify(10, &[SILENCE; 3])),
+        |node| {
+            let node = with(node, |node| node.expire_rounds(at(200)));
+            case(&node).rounds().count() == 1
+        },
+        &[|node| node.marks.decide(queued(Verdict::Unreachable))],
+    );
+}
+
+#[test]
+fn a_kubelet_gets_no_request_if_its_node_cannot_be_marked() {
+    each_prevents(
+        &node(0),
+        Node::may_be_asked,
+        &[
+            |node| node.set_status(ReadyStatus::Unknown),
+            |node| node.seen.ready = None,
+            |node| node.seen.agentless = true,
+        ],
+    );
+}

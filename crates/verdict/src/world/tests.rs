@@ -1,0 +1,162 @@
+//! Who owns a kubelet address, what the census counts, and when there is a quorum.
+
+use super::*;
+use crate::ReadyStatus;
+use crate::tests::{at, each_causes, each_prevents, node, with};
+
+/// The nodes 0 to 2, whose agents were heard at 0 s.
+fn cluster() -> World {
+    let mut world = World::default();
+    for number in 0..3 {
+        world.nodes.insert(node(number));
+    }
+    world
+}
+
+fn member(world: &mut World, number: u64) -> &mut Node {
+    world.nodes.by_key_mut(MemberKey(number)).unwrap()
+}
+
+/// The nodes 0 and 1 list the same address.
+fn shared_address() -> World {
+    let mut world = cluster();
+    for number in 0..2 {
+        let seen = &mut member(&mut world, number).seen;
+        seen.addresses = vec![[192, 0, 2, 1].into()];
+        let seen = seen.clone();
+        world.add_sockets(&seen);
+    }
+    world
+}
+
+#[test]
+fn a_shared_address_belongs_to_a_node_only_if_the_other_is_unknown_and_was_heard_earlier() {
+    let mut world = shared_address();
+    member(&mut world, 0).contact.hear(at(10));
+    member(&mut world, 1).set_status(ReadyStatus::Unknown);
+    each_prevents(
+        &world,
+        |world| {
+            let owner = world.nodes.by_key(MemberKey(0)).unwrap();
+            world.owns(owner, owner.seen.kubelets().next().unwrap())
+        },
+        &[
+            |world| member(world, 1).set_status(ReadyStatus::True),
+            |world| member(world, 1).contact.hear(at(10)),
+            |world| member(world, 0).set_unheard(),
+        ],
+    );
+}
+
+#[test]
+fn an_address_is_forgotten_with_the_last_node_that_lists_it() {
+    let mut world = shared_address();
+    for (number, remaining) in [(0, 1), (1, 0)] {
+        world.remove_sockets(world.nodes.slot_by_key(MemberKey(number)).unwrap());
+        assert_eq!(world.sockets.len(), remaining);
+    }
+}
+
+#[test]
+fn the_census_excludes_unmonitored_nodes() {
+    let world = with(&cluster(), |world| member(world, 0).seen.deleting = true);
+    let census = world.census(at(10), 3);
+    assert_eq!(census.monitored, 2);
+    assert_eq!(census.seen, SeenShare { alive: 2, of: 2 });
+}
+
+#[test]
+fn any_node_in_a_second_named_zone_makes_several_zones() {
+    let has_several = |world: &World| world.census(at(10), 3).several_zones;
+    each_causes(
+        &cluster(),
+        has_several,
+        &[
+            |world| member(world, 1).seen.zone = "b".parse().unwrap(),
+            |world| member(world, 2).seen.zone = "b".parse().unwrap(),
+        ],
+    );
+    let mut world = cluster();
+    member(&mut world, 2).seen.zone = Zone::default();
+    assert!(!has_several(&world));
+}
+
+#[test]
+fn an_agent_that_left_counts_towards_the_quorum_only_for_a_while() {
+    let world = with(&cluster(), |world| member(world, 0).contact.leave(at(10)));
+    for (time, population) in [(310, 3), (311, 2)] {
+        let census = world.census(at(time), 3);
+        assert_eq!(census.population(), population);
+        assert_eq!((census.left, census.seen.of), (1, 2));
+    }
+}
+
+#[test]
+fn an_aggregator_is_a_witness_unless_its_host_is_confirmed_silent() {
+    let mut world = cluster();
+    let aggregator = world.aggregators.entry(MemberKey(99)).or_default();
+    aggregator.host = Some(node(0).name().clone());
+    // No agent was heard recently, so only the aggregator can be a witness.
+    each_prevents(
+        &world,
+        |world| world.census(at(100), 3).hosts.len() == 1,
+        &[|world| member(world, 0).confirm(99)],
+    );
+}
+
+/// Whether there is a quorum at 100 s for a failure at 90 s. The previous census counted 400 nodes,
+/// so the ranks below 200 are polled. Those below `fresh` have just answered, and those below
+/// `heard` have answered since the failure.
+fn has_quorum(ranks: impl Iterator<Item = u64>, fresh: u64, heard: u64) -> bool {
+    let mut world = World::default();
+    for rank in ranks {
+        let mut peer = node(rank * (u64::MAX / 400 + 1));
+        peer.contact.hear(at(80));
+        if rank < heard {
+            let time = if rank < fresh { 100 } else { 95 };
+            peer.contact.record_reply(at(time));
+        }
+        world.nodes.insert(peer);
+    }
+    world.census(at(100), 400).has_quorum(at(90), at(100))
+}
+
+#[test]
+fn a_narrow_majority_of_the_sample_also_needs_a_majority_of_all_nodes() {
+    for (fresh, heard, expected) in [
+        (122, 122, true),
+        (121, 200, false),
+        (101, 201, true),
+        (100, 400, false),
+    ] {
+        let found = has_quorum(0..400, fresh, heard);
+        assert_eq!(found, expected, "{fresh} fresh, {heard} heard");
+    }
+}
+
+#[test]
+fn a_cluster_that_has_shrunk_to_the_sample_size_counts_only_fresh_answers() {
+    assert!(!has_quorum((0..400).step_by(2), 102, 400));
+}
+
+#[test]
+fn agents_count_as_uninstalled_once_all_left_or_most_left_together_and_until_they_return() {
+    for (monitored, left, left_recently, before, expected) in [
+        (0, 0, 0, false, false),
+        (4, 4, 0, false, true),
+        (4, 3, 3, false, true),
+        (4, 3, 2, false, false),
+        (4, 3, 0, true, true),
+        (4, 2, 0, true, false),
+    ] {
+        let of = u32::try_from(monitored - left).unwrap();
+        let census = Census {
+            seen: SeenShare { alive: of, of },
+            monitored,
+            left,
+            left_recently,
+            ..Census::default()
+        };
+        assert_eq!(census.all_left(before), expected, "{before}, {census:?}");
+    }
+}
