@@ -281,3 +281,6 @@ fn may_ask(node: &Node) -> bool {
 fn is_healthy(node: &Node, now: Moment) -> bool {
     node.is_alive(now) && node.is_ready() && !node.checks.is_failing() && !node.in_doubt()
 }
+
+#[cfg(test)]
+mod tests;
