@@ -173,3 +173,6 @@ fn heartbeats_matter(node: &Node, facts: &Facts) -> bool {
         None => node.checks.is_failing() || node.heartbeats.status_is_overdue(facts.now),
     }
 }
+
+#[cfg(test)]
+mod tests;

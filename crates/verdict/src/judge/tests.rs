@@ -1,6 +1,8 @@
 //! The steps from a ruling to a decision, one at a time. The `judge` test target runs them together.
 
 mod breakers;
+mod evaluation;
+mod explanations;
 mod inputs;
 mod routes;
 mod scheduling;

@@ -1,0 +1,67 @@
+//! What the status page and `explain` say about a node.
+
+use super::evaluation::verify_without_quorum;
+use super::*;
+use crate::node::Lifecycle;
+
+fn withheld(scene: &Scene) -> Option<Rule> {
+    scene.judge.explain(scene.node().name()).unwrap().withheld
+}
+
+fn standing(scene: &Scene) -> Standing {
+    scene.judge.standing(scene.node().name()).unwrap()
+}
+
+#[test]
+fn an_unconfirmed_quorum_is_named_only_once_the_mark_is_due() {
+    each_prevents(
+        &with(&crash(), verify_without_quorum),
+        |scene| withheld(scene) == Some(Rule::BrakeMinority),
+        &[
+            |scene| *scene = crash(),
+            |scene| scene.node_mut().profile = Profile::Cautious,
+        ],
+    );
+}
+
+#[test]
+fn a_hold_is_named_only_if_it_suppresses_a_change_of_the_node() {
+    each_prevents(
+        &with(&crash(), |scene| scene.node_mut().seen.hold = true),
+        |scene| withheld(scene) == Some(Rule::Hold),
+        &[
+            Scene::decide,
+            |scene| scene.node_mut().set_status(ReadyStatus::Unknown),
+            |scene| drop(scene.node_mut().hear(at(100))),
+        ],
+    );
+}
+
+#[test]
+fn a_summary_mentions_an_open_case_and_starts_with_a_pod_mark() {
+    let mut scene = crash();
+    let suspected = "Peers reported a failure, which is not confirmed.";
+    assert_eq!(standing(&scene).summary, suspected);
+    let marked = standing(&with(&scene, Scene::mark_pods)).summary;
+    assert!(
+        marked.strip_suffix(suspected).unwrap().contains("pods"),
+        "{marked}"
+    );
+    scene.node_mut().hear(at(100));
+    assert_eq!(standing(&scene).summary, "The agent responds.");
+}
+
+#[test]
+fn a_hold_a_deletion_or_a_lifecycle_condition_counts_as_maintenance() {
+    each_causes(
+        &crash(),
+        |scene| standing(scene).in_maintenance,
+        &[
+            |scene| scene.node_mut().seen.hold = true,
+            |scene| scene.node_mut().seen.deleting = true,
+            |scene| {
+                scene.node_mut().seen.lifecycle = vec![Lifecycle::GracefulNodeShutdownInProgress]
+            },
+        ],
+    );
+}
