@@ -109,3 +109,6 @@ impl LeaseReads {
         stats.lease_reads_put_off += self.postponed;
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -49,3 +49,6 @@ impl Refutations {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -7,6 +7,7 @@ mod inputs;
 mod routes;
 mod scheduling;
 mod takeover;
+mod verification;
 
 use swimlet_protocol::MemberKey;
 
