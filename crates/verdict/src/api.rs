@@ -135,3 +135,6 @@ impl Api {
             || matches!(self.regime.regime, Some(Regime::Relaxed | Regime::External))
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -55,3 +55,6 @@ fn silence(node: &Node) -> Option<Silence> {
     let confirmed = node.confirmed_at().map(|_| Silence::Confirmed);
     confirmed.or(node.is_missed().then_some(Silence::Suspected))
 }
+
+#[cfg(test)]
+mod tests;

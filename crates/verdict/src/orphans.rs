@@ -59,3 +59,6 @@ impl Orphans {
         self.dropped
     }
 }
+
+#[cfg(test)]
+mod tests;

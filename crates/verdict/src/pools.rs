@@ -69,3 +69,6 @@ fn uses_limit(node: &Node, pool: &Pool) -> bool {
     let is_enforced = node.policy.as_ref().map(|policy| policy.mode) == Some(Mode::Enforce);
     is_enforced || pool.mode == Mode::Observe
 }
+
+#[cfg(test)]
+mod tests;

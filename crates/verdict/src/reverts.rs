@@ -54,3 +54,6 @@ impl Reverts {
         due.map(|it| Notice::TakenBack { node: it.node }).collect()
     }
 }
+
+#[cfg(test)]
+mod tests;

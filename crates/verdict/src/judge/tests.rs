@@ -1,9 +1,11 @@
 //! The steps from a ruling to a decision, one at a time. The `judge` test target runs them together.
 
+mod api_updates;
 mod breakers;
 mod evaluation;
 mod explanations;
 mod inputs;
+mod mesh_reports;
 mod routes;
 mod scheduling;
 mod takeover;
