@@ -101,3 +101,6 @@ fn has_its_own_cause(view: &View<'_>, node: &Node, doubt: Option<Doubt>) -> bool
     let lacks_agent = node.contact.has_left() || (doubt.failed_at.is_none() && doubt.host_answers);
     node.seen.hold || (lacks_agent && !node.requests.is_bound())
 }
+
+#[cfg(test)]
+mod tests;

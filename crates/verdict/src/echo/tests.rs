@@ -152,3 +152,14 @@ fn a_generation_that_was_observed_before_a_restore_of_etcd_proves_nothing() {
     assert!(track.update(at(1), agent_pod(2, 100)).is_none());
     assert!(!track.is_bound());
 }
+
+#[test]
+fn a_node_has_had_its_pod_since_the_watch_first_showed_it() {
+    let mut track = EchoTrack::default();
+    track.update(at(10), pod(1));
+    track.update(at(20), pod(2));
+    assert_eq!(track.pod_since(), Some(at(10)));
+    track.update(at(30), None);
+    track.update(at(40), pod(1));
+    assert_eq!(track.pod_since(), Some(at(40)));
+}

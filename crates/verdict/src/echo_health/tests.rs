@@ -155,3 +155,59 @@ fn behind_a_backlog_a_sample_speaks_only_after_a_whole_burst() {
         assert_eq!(echoes.sample_unanswered(&suspects[0]).is_some(), speaks);
     }
 }
+
+/// Suspects since 90 s, just enough for a sample. All but the first were asked at 91 s.
+fn smallest_sample() -> Vec<Node> {
+    let mut suspects: Vec<_> = (0..=SAMPLE_MIN as u64).map(node).collect();
+    for suspect in &mut suspects {
+        suspect.add_pod();
+        suspect.miss(90);
+    }
+    suspects[1..].iter_mut().for_each(|suspect| suspect.ask(91));
+    suspects
+}
+
+fn sampled(suspects: &[Node]) -> (EchoHealth, Nodes) {
+    let (mut echoes, mut nodes) = (EchoHealth::default(), Nodes::default());
+    for suspect in suspects {
+        nodes.insert(suspect.clone());
+    }
+    echoes.take_samples(at(100), &nodes);
+    (echoes, nodes)
+}
+
+#[test]
+fn a_sample_has_only_requests_that_followed_the_case_and_had_to_be_echoed() {
+    each_prevents(
+        &smallest_sample(),
+        |suspects| {
+            sampled(suspects)
+                .0
+                .sample_unanswered(&suspects[0])
+                .is_some()
+        },
+        &[
+            |suspects| {
+                suspects[1].requests.set_container(at(0), false);
+                suspects[1].read_lease(89, 1);
+                suspects[1].read_lease(100, 1);
+            },
+            |suspects| {
+                suspects[1].requests = Default::default();
+                suspects[1].ask(89);
+                suspects[1].contact.hear(at(90));
+                suspects[1].ask_through_node(91);
+            },
+        ],
+    );
+}
+
+#[test]
+fn healthy_nodes_do_not_complete_a_burst_of_suspects() {
+    let mut cluster = smallest_sample();
+    cluster.extend((1_000..).take(REQUEST_BURST as usize).map(node));
+    let (mut echoes, nodes) = sampled(&cluster);
+    assert!(echoes.sample_unanswered(&cluster[0]).is_some());
+    echoes.await_burst(&nodes);
+    assert_eq!(echoes.sample_unanswered(&cluster[0]), None);
+}

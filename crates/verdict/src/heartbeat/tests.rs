@@ -184,3 +184,20 @@ fn one_missed_renewal_does_not_end_a_proof_of_life() {
     read(&mut track, 21_000, renewed(1));
     assert_eq!(track.lease_overdue_since(at(21_000)), Some(at(10_400)));
 }
+
+#[test]
+fn a_long_lease_never_misses_a_default_renewal() {
+    for (duration, is_missed) in [(40, true), (400, false)] {
+        let mut track = HeartbeatTrack::new(at(0));
+        for time in [at(0), at(11_000)] {
+            let read = LeaseRead::Renewed {
+                fingerprint: 1,
+                duration: Some(Duration::from_secs(duration)),
+                may_have_ended: false,
+            };
+            track.start_read(time);
+            track.complete_read(time, read);
+        }
+        assert_eq!(track.missed_default_renewal(), is_missed);
+    }
+}

@@ -204,3 +204,129 @@ fn a_mark_waits_two_status_loops_for_the_node_unless_that_route_fails() {
     scene.node.ask_through_node(79);
     assert!(scene.facts().kubelet.may_answer_through_node);
 }
+
+#[test]
+fn only_a_version_newer_than_the_tested_ones_needs_proof() {
+    let (requester, newer) = (NodeRequester::default(), Some(KUBELET_MINOR_TESTED + 1));
+    assert_eq!(requester.unproven(Some(KUBELET_MINOR_TESTED)), None);
+    assert_eq!(requester.unproven(newer), newer);
+}
+
+fn awaits_control(scene: &Scene) -> bool {
+    needs_control(&scene.view(), &scene.node)
+}
+
+#[test]
+fn no_node_control_is_sent_for_a_kubelet_whose_working_pod_was_asked_first() {
+    let mut scene = in_doubt();
+    scene.node.ask(60);
+    scene.node.ask_through_node(70);
+    each_causes(
+        &scene,
+        awaits_control,
+        &[
+            |scene| scene.echoes = Default::default(),
+            |scene| {
+                scene.node.requests = Default::default();
+                scene.node.ask(71);
+            },
+        ],
+    );
+}
+
+#[test]
+fn no_node_control_is_sent_for_a_kubelet_that_has_outlived_its_request() {
+    let mut scene = in_doubt();
+    scene.node.ask_through_node(0);
+    scene.node.heartbeats.record_status_report(at(46));
+    each_prevents(
+        &scene,
+        awaits_control,
+        &[|scene| scene.node.heartbeats.record_status_report(at(47))],
+    );
+}
+
+#[test]
+fn controls_end_only_for_an_unproven_version_that_three_healthy_kubelets_ignore() {
+    let ignored_by_three = |unproven| {
+        let mut scene = in_doubt();
+        for peer in scene.world.nodes.values_mut() {
+            peer.turn_lease_off();
+            peer.node_requests.set_unproven_minor(unproven);
+        }
+        (1..=3).for_each(|number| scene.peer(number).ask_through_node(60));
+        scene
+    };
+    assert!(pick_control(&ignored_by_three(None).view(), None).is_some());
+    each_causes(
+        &ignored_by_three(Some(u8::MAX)),
+        |scene| pick_control(&scene.view(), Some(u8::MAX)).is_some(),
+        &[|scene| scene.peer(1).record_doubt(at(100), Some(at(60)))],
+    );
+}
+
+#[test]
+fn a_suspect_is_left_to_its_zones_sample_once_that_is_30_s_old() {
+    for (sampled, is_still_asked) in [(71, true), (70, false)] {
+        let mut scene = in_doubt();
+        scene.node.miss(60);
+        scene.node.turn_lease_off();
+        for mut asked in (10..).take(crate::constants::SAMPLE_MIN).map(node) {
+            asked.miss(60);
+            asked.ask_through_node(sampled);
+            scene.world.nodes.insert(asked);
+        }
+        scene.echoes.take_samples(at(100), &scene.world.nodes);
+        assert_eq!(is_asked(&scene), is_still_asked);
+    }
+}
+
+#[test]
+fn a_shared_cause_saves_a_request_only_if_it_would_suppress_the_mark() {
+    let mut scene = in_doubt();
+    scene.breakers.set_shared_cause(at(99), Some(3));
+    let mut view = scene.view();
+    view.switches = view.switches.without(Off::SharedCause);
+    assert!(is_due(&view, &scene.node));
+    each_causes(
+        &scene,
+        is_asked,
+        &[|scene| {
+            scene.node.miss(97);
+            scene.node.turn_lease_off();
+        }],
+    );
+}
+
+#[test]
+fn the_node_does_not_replace_a_pod_that_has_already_shown_the_kubelet_silent() {
+    for (echoes_ended, is_needed) in [(75, true), (76, false)] {
+        let mut scene = in_doubt();
+        scene.node.ask(30);
+        scene.node.record_doubt(at(100), Some(at(30)));
+        scene.echoes = Default::default();
+        (0..=echoes_ended).for_each(|time| scene.echoes.confirm(crate::tests::prompt_echo(time)));
+        assert_eq!(is_asked(&scene), is_needed);
+    }
+}
+
+#[test]
+fn a_pod_that_need_not_echo_gives_way_after_any_request_or_a_long_doubt() {
+    let mut scene = in_doubt();
+    scene.node.add_pod();
+    scene.node.requests.set_container(at(80), false);
+    each_causes(
+        &scene,
+        is_asked,
+        &[
+            |scene| scene.node.ask(90),
+            |scene| scene.node.record_doubt(at(100), Some(at(87))),
+            // After a restore of etcd, the watch shows the request, but it never counts as open.
+            |scene| {
+                let requests = &mut scene.node.requests;
+                requests.request(at(96), &"n0".parse().unwrap());
+                requests.update(at(96), crate::tests::agent_pod(2, 5));
+            },
+        ],
+    );
+}

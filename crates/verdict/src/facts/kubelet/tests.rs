@@ -186,3 +186,44 @@ fn no_wait_ends_before_twice_the_slowest_recent_echo() {
         assert_eq!(kubelet(&scene).left_request_unanswered, has_ended);
     }
 }
+
+#[test]
+fn a_zones_unanswered_pod_requests_stand_in_for_a_postponed_one() {
+    let mut scene = Scene::new(Node::add_pod);
+    scene.node.miss(90);
+    for mut asked in (10..)
+        .take(crate::constants::SAMPLE_MIN)
+        .map(crate::tests::node)
+    {
+        asked.miss(90);
+        asked.ask(91);
+        scene.world.nodes.insert(asked);
+    }
+    scene.echoes.take_samples(at(100), &scene.world.nodes);
+    each_prevents(
+        &scene,
+        |scene| kubelet(scene).is_sample_unanswered,
+        &[|scene| scene.node.ask(99)],
+    );
+}
+
+#[test]
+fn a_kubelet_cannot_be_asked_through_a_pod_whose_container_has_stopped() {
+    each_prevents(
+        &Scene::new(Node::add_pod),
+        |scene| kubelet(scene).can_be_asked_now,
+        &[|scene| scene.node.requests.set_container(at(90), false)],
+    );
+}
+
+#[test]
+fn either_missed_renewals_or_an_ignored_request_make_a_kubelet_silent() {
+    each_causes(
+        &Scene::new(|node| node.read_lease(79, 1)),
+        |scene| scene.view().kubelet_is_silent(&scene.node, Wait::Full),
+        &[
+            |scene| scene.node.read_lease(100, 1),
+            |scene| scene.node.ask(54),
+        ],
+    );
+}

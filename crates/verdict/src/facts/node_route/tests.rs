@@ -121,3 +121,31 @@ fn a_zones_sample_speaks_only_for_a_node_that_could_have_been_asked() {
         ],
     );
 }
+
+#[test]
+fn a_zones_sample_does_not_speak_for_a_kubelet_of_an_unproven_version() {
+    let mut scene = scene(50, prompt_echo(85));
+    scene.node = node(0);
+    scene.node.miss(49);
+    scene.node.turn_lease_off();
+    for mut asked in (10..).take(crate::constants::SAMPLE_MIN).map(node) {
+        asked.miss(49);
+        asked.ask_through_node(50);
+        scene.world.nodes.insert(asked);
+    }
+    scene.echoes.take_samples(at(100), &scene.world.nodes);
+    each_prevents(
+        &scene,
+        |scene| scene.facts().kubelet.is_sample_unanswered,
+        &[|scene| scene.node.node_requests.set_unproven_minor(Some(u8::MAX))],
+    );
+}
+
+#[test]
+fn an_open_request_through_the_node_is_awaited_even_if_the_pod_can_be_asked() {
+    let mut scene = scene(80, prompt_echo(85));
+    scene.node.add_pod();
+    let kubelet = scene.facts().kubelet;
+    assert!(kubelet.can_be_asked_now);
+    assert_eq!(kubelet.node_try_age, Some(secs(20)));
+}

@@ -186,3 +186,16 @@ fn a_verifier_without_a_path_never_raises_the_number_of_witnesses() {
     view.switches.distinct_accusers = false;
     assert!(view.peers(&scene.node).is_witnessed);
 }
+
+#[test]
+fn without_verification_only_a_report_that_has_lasted_counts_as_silence() {
+    let sight = |history| {
+        let scene = Scene::new(history);
+        let mut view = scene.view();
+        view.switches.verification = false;
+        view.peers(&scene.node).sight
+    };
+    assert_eq!(sight(|_| ()), Sight::AgentAnswers);
+    assert_eq!(sight(|node| node.miss(92)), Sight::TooEarly);
+    assert_eq!(sight(|node| node.miss(91)), Sight::Silent);
+}

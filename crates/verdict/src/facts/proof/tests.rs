@@ -131,3 +131,22 @@ fn a_pod_that_never_started_needs_proof_only_where_leases_are_slow() {
         &[|scene| scene.api.set_leases_suffice(false)],
     );
 }
+
+#[test]
+fn slow_leases_do_not_put_a_node_without_an_agent_or_its_pod_in_doubt() {
+    let mut scene = Scene::new(|node| node.contact = Contact::default());
+    scene.api.set_leases_suffice(false);
+    assert!(!in_doubt(&scene));
+}
+
+#[test]
+fn only_a_live_host_that_was_asked_through_its_node_gets_an_extra_status_loop() {
+    let failing_since = |history, packet| {
+        let mut scene = Scene::new(history);
+        scene.node.contact.record_packet(at(packet));
+        scene.facts().doubt.unwrap().failing_since
+    };
+    assert_eq!(failing_since(|node| node.ask_through_node(50), 100), at(61));
+    assert_eq!(failing_since(|node| node.ask_through_node(50), 0), at(50));
+    assert_eq!(failing_since(|node| node.ask(50), 100), at(50));
+}

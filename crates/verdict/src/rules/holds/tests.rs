@@ -281,3 +281,25 @@ fn the_grace_period_does_not_cut_short_a_request_through_the_node() {
         &[|due| due.facts.kubelet.node_try_age = Some(secs(45))],
     );
 }
+
+#[test]
+fn a_full_pool_does_not_block_the_marks_for_when_requests_do_not_work() {
+    each_prevents(
+        &crash(|due| due.limits.is_pool_full = true),
+        Due::is_held,
+        &[
+            |due| {
+                due.facts.peers.began = at(50);
+                due.facts.kubelet.latest_try_age = secs(46);
+                due.mark = silent_host(&due.facts).unwrap();
+            },
+            |due| {
+                due.facts = Facts::cut_off_from_api();
+                due.facts.kubelet.is_silent = false;
+                due.facts.kubelet.found_dead = Some(at(50)..at(100));
+                due.facts.kubelet.first_try_age = secs(46);
+                due.mark = dead_kubelet_port(&due.facts).unwrap();
+            },
+        ],
+    );
+}
