@@ -9,6 +9,7 @@ mod mesh_reports;
 mod routes;
 mod scheduling;
 mod takeover;
+mod tick;
 mod verification;
 
 use swimlet_protocol::MemberKey;
