@@ -35,11 +35,28 @@ dependencies.swimlet-protocol.workspace = true
 dependencies.swimlet-verdict = { workspace = true, features = ["test-hooks"] }
 """
 
-# The conditions that only save CPU time, by file and text, and why they change no output.
-SHORTCUTS: dict[tuple[str, str], str] = {
-    ("facts/peers.rs", "round.answers().all(|(_, found)| found.has_path())"): (
-        "(it only saves CPU time: no host is subtracted, and `needed` is then at most the number of other hosts)"
+# The conditions that change no decision, by file, function and text, and why. Most of them save CPU time.
+SHORTCUTS: dict[tuple[str, str, str], str] = {
+    ("echo.rs", "has_failed_once", "attempt.failed"): "only a failure sets `denied_since` to an attempt's time",
+    ("facts/peers.rs", "witnesses_needed_in", "round.answers().all(|(_, found)| found.has_path())"): (
+        "no host is subtracted, and `needed` is then at most the number of other hosts"
     ),
+    ("judge/tick.rs", "tick", "due.is_empty()"): "without a case, the next deadline is the idle one too",
+    ("judge/tick.rs", "suspect_unheard", "node.case.is_some()"): "a missing case would be removed",
+    ("judge/tick.rs", "confirm_silences", "node.confirmed_at().is_none()"): "the first confirmation stays",
+    ("judge/tick.rs", "verify", "leader"): "a follower plans rounds only for its takeover suspects",
+    ("judge/tick.rs", "verify", "self.census.open > 0"): "without a case there is no round",
+    ("judge/tick.rs", "nodes_to_evaluate", "sweeps"): "the same rules would apply more often",
+    ("judge/tick.rs", "nodes_to_evaluate", "!node.is_steady(now)"): "a steady node stays Alive",
+    ("judge/tick.rs", "nodes_to_evaluate", "self.api.is_only_detector()"): "the same rules would apply more often",
+    ("judge/tick.rs", "nodes_to_evaluate", "node.heartbeats.missed_two_periods(now)"): (
+        "the same rules would apply to more nodes"
+    ),
+    ("pools.rs", "recount", "self.counts.is_empty()"): "there is no count to update",
+    ("shared_cause.rs", "add", "!is_marked"): "a marked node cannot become Unknown, so it shares no cause",
+    ("state.rs", "expire_rounds", "self.case.is_some()"): "the last operand needs a case too",
+    ("verifiers.rs", "voting_zones", "!zones.contains(zone)"): "a set holds each zone once",
+    ("verifiers.rs", "round_robin", "!keys.is_empty()"): "empty lists are dropped after each pass",
 }
 
 
@@ -51,12 +68,13 @@ class Mutant:
     off: str
 
     @property
-    def key(self) -> tuple[str, str]:
-        return str(self.path).partition("/src/")[2], " ".join(text(self.condition).split())
+    def key(self) -> tuple[str, str, str]:
+        functions = re.findall(r"\bfn (\w+)", self.path.read_bytes()[: self.condition.start_byte].decode())
+        return str(self.path).partition("/src/")[2], "".join(functions[-1:]), " ".join(text(self.condition).split())
 
     def __str__(self) -> str:
         line = self.path.read_bytes().count(b"\n", 0, self.condition.start_byte) + 1
-        return f"{self.path}:{line}: `{self.key[1]}` as {self.off}"
+        return f"{self.path}:{line}: `{self.key[2]}` as {self.off}"
 
 
 @dataclass(frozen=True)
@@ -191,8 +209,9 @@ def main() -> int:
     parser.add_argument("--only", default="", metavar="REGEX", help="try the mutants whose path or text matches")
     options = parser.parse_args()
     mutants = find_mutants()
+    keys = [mutant.key for mutant in mutants]
     for key in SHORTCUTS:
-        if sum(mutant.key == key for mutant in mutants) != 1:
+        if keys.count(key) != 1:
             sys.exit(f"{key} does not name exactly one condition; update SHORTCUTS")
     chosen = [mutant for mutant in mutants if re.search(options.only, str(mutant))]
     if not chosen:
@@ -211,7 +230,7 @@ def main() -> int:
         print(f"  missed {mutant}")
     caught = len(tried) - len(survivors)
     shortcuts = len(chosen) - len(tried)
-    print(f"{len(chosen)} mutants: {caught} caught, {shortcuts} only save CPU time, {len(survivors)} survived")
+    print(f"{len(chosen)} mutants: {caught} caught, {shortcuts} change no decision, {len(survivors)} survived")
     return 1 if survivors else 0
 
 
