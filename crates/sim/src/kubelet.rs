@@ -16,8 +16,8 @@ use crate::event::{Event, KubeletJob, KubeletTask};
 use crate::fault::KubeletState;
 use crate::fault_count::FaultCount;
 use crate::host::Stalled;
-use crate::record::{NodeId, Truth};
-use crate::truth::last_held;
+use crate::record::NodeId;
+use crate::truth::{last_held, runs};
 use crate::units::Span;
 use watch::PodWatch;
 
@@ -168,8 +168,7 @@ impl Kubelets {
         }
         let servers = usize::from(env.topology().api_servers);
         // Clients leave a server that has stopped answering, and none uses one that is still starting.
-        let serves = |truth: &Truth| truth.power && !truth.frozen && !truth.sick;
-        let served_until = last_held(env.truth.history(lost), env.now(), API_SERVER_START, serves);
+        let served_until = last_held(env.truth.history(lost), env.now(), API_SERVER_START, runs);
         let Some(lost_at) = served_until else {
             return;
         };

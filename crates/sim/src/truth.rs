@@ -70,6 +70,11 @@ pub(crate) fn held_throughout(
         .all(|(_, truth)| holds(truth))
 }
 
+/// Whether the host has power, and is neither frozen nor stalled.
+pub(crate) const fn runs(truth: &Truth) -> bool {
+    truth.power && !truth.frozen && !truth.sick
+}
+
 /// The end of the last stretch of at least `lasting` before `at` in which `holds` was true of a
 /// node: `at` itself if it is true then, `None` if there was none.
 pub(crate) fn last_held(

@@ -14,7 +14,7 @@ use crate::fault::{Fault, KubeletState};
 use crate::record::{FaultId, MemberId, NodeId, Reach, Record, Truth, What};
 use crate::settings::Settings;
 use crate::topology::Topology;
-use crate::truth::{held_throughout, last_held};
+use crate::truth::{held_throughout, last_held, runs};
 use requests::{Delays, TIMEOUT};
 
 /// Within this time a new agent has joined and was asked for its proof check.
@@ -404,10 +404,6 @@ const fn mesh(truth: &Truth) -> Reach {
 
 const fn port(truth: &Truth) -> Reach {
     truth.kubelet_port
-}
-
-const fn runs(truth: &Truth) -> bool {
-    truth.power && !truth.frozen && !truth.sick
 }
 
 impl Interval<'_> {
