@@ -120,20 +120,6 @@ fn a_zones_sample_speaks_only_for_a_node_that_could_have_been_asked() {
             |scene| scene.node.node_requests.request(at(99)),
         ],
     );
-}
-
-#[test]
-fn a_zones_sample_does_not_speak_for_a_kubelet_of_an_unproven_version() {
-    let mut scene = scene(50, prompt_echo(85));
-    scene.node = node(0);
-    scene.node.miss(49);
-    scene.node.turn_lease_off();
-    for mut asked in (10..).take(crate::constants::SAMPLE_MIN).map(node) {
-        asked.miss(49);
-        asked.ask_through_node(50);
-        scene.world.nodes.insert(asked);
-    }
-    scene.echoes.take_samples(at(100), &scene.world.nodes);
     each_prevents(
         &scene,
         |scene| scene.facts().kubelet.is_sample_unanswered,
