@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use swimlet_protocol::Moment;
 
-use crate::constants::{ECHO_FLOOR, IN_TREE_GRACE, RENEWAL_SEEN_WITHIN};
+use crate::constants::{ECHO_FLOOR, IN_TREE_GRACE, NOTICED_TOGETHER_WITHIN, RENEWAL_SEEN_WITHIN};
 use crate::state::Node;
 use crate::time::{Happened, latest};
 use crate::view::View;
@@ -35,6 +35,8 @@ pub(crate) struct Kubelet {
     pub(crate) is_request_in_transit: bool,
     /// An accepted request's echo is overdue, and no other heartbeat has come either.
     pub(crate) left_request_unanswered: bool,
+    /// It outlived an API server, so its watch may be deaf, and its Lease renewal is not overdue yet.
+    pub(crate) may_renew_while_deaf: bool,
     /// The rate limit postponed its request, and a sample of its zone left theirs unanswered.
     pub(crate) is_sample_unanswered: bool,
     /// It would be bound to echo a request through its pod, and other kubelets are echoing.
@@ -115,6 +117,7 @@ impl View<'_> {
                 .is_some(),
             is_request_in_transit: is_in_transit,
             left_request_unanswered: node.unanswered_since().is_some() && !is_in_transit,
+            may_renew_while_deaf: self.outlived_api_server(node) && self.awaits_renewal(node),
             is_sample_unanswered: sample_is_silent || self.echoes.sample_unanswered(node).is_some(),
             can_be_asked_now: self.can_ask(node),
             latest_try_age: age(requests.tried_since()),
@@ -224,6 +227,13 @@ impl View<'_> {
         } else {
             Wait::Witness
         }
+    }
+
+    /// Whether peers lost the node after an API server, and too late for both to have failed together.
+    fn outlived_api_server(&self, node: &Node) -> bool {
+        let lost_at = self.echoes.api_server_lost_at();
+        self.echoes.api_server_was_lost(self.now)
+            && node.suspected_at() > lost_at.map(|at| at + NOTICED_TOGETHER_WITHIN)
     }
 
     /// Whether the kubelet may have a deaf watch, and would soon show itself by renewing its Lease.

@@ -17,13 +17,14 @@ pub(crate) enum Chance {
     Had,
     /// A request is about to be sent, or its echo may still arrive.
     AwaitsEcho,
-    /// No request has reached it, so only a Lease renewal can show that it lives.
+    /// No request is known to have reached it, so only a Lease renewal can show that it lives.
     AwaitsRenewal,
 }
 
 /// Protects a live node behind a firewall, which looks crashed to witnesses. Its kubelet must have left an
 /// *accepted* request unanswered or missed a renewal: a request that failed never reached it. With
-/// neither, it gets Kubernetes' grace period, and the full wait for a request through its Node.
+/// neither, it gets Kubernetes' grace period, and the full wait for a request through its Node. A deaf
+/// watch hides a request too, so a kubelet that outlived an API server may first renew a default Lease.
 ///
 /// It also protects a kubelet that the API server throttles. Its proof check and its pod's echo then fail,
 /// but its Node's status has the priority of its Lease. So a host that answers is asked there too.
@@ -47,7 +48,7 @@ pub(crate) fn chance_to_object(facts: &Facts, mark: Ruling) -> Chance {
     let node_had_its_turn = !kubelet.awaits_node_echo();
     if may_still_echo || kubelet.request == Request::Pending {
         Chance::AwaitsEcho
-    } else if kubelet.left_request_unanswered
+    } else if (kubelet.left_request_unanswered && !kubelet.may_renew_while_deaf)
         || kubelet.is_sample_unanswered
         || kubelet.missed_renewal
         || (facts.now.since(mark.began) >= IN_TREE_GRACE && node_had_its_turn)

@@ -154,6 +154,28 @@ fn a_kubelet_that_may_be_deaf_gets_the_time_to_renew_its_lease() {
 }
 
 #[test]
+fn only_a_kubelet_that_outlived_an_api_server_may_renew_while_deaf() {
+    let mut scene = Scene::new(|node| node.ask(96));
+    scene.node.open_case(at(95));
+    scene.node.read_lease(96, 0);
+    let may_renew = |scene: &Scene| kubelet(scene).may_renew_while_deaf;
+    assert!(!may_renew(&scene));
+    let mut long_after = scene.clone();
+    long_after.echoes.lose_api_server(at(50));
+    long_after.node.renew_lease(98);
+    assert!(!may_renew(&long_after));
+    scene.echoes.lose_api_server(at(89));
+    each_prevents(
+        &scene,
+        may_renew,
+        &[
+            |scene| scene.echoes.lose_api_server(at(90)),
+            |scene| scene.node.control_plane = true,
+        ],
+    );
+}
+
+#[test]
 fn a_stopped_containers_request_counts_only_with_a_missed_default_renewal() {
     let mut scene = Scene::new(|node| node.ask(80));
     scene.node.read_lease(89, 1);

@@ -72,6 +72,12 @@ fn a_request_that_failed_is_no_chance_to_object() {
 }
 
 #[test]
+fn a_request_that_a_deaf_watch_may_hide_is_no_chance_to_object() {
+    let due = crash(|due| due.facts.kubelet.may_renew_while_deaf = true);
+    assert_eq!(due.chance(), Chance::AwaitsRenewal);
+}
+
+#[test]
 fn a_mark_waits_for_an_echo_in_transit_but_not_for_ever() {
     let pending = crash(|due| due.facts.kubelet.request = Request::Pending);
     assert_eq!(pending.chance(), Chance::AwaitsEcho);
