@@ -74,16 +74,16 @@ impl View<'_> {
         let asked_at = through_pod
             .or(node.node_request_since())
             .map(|at| at.max(since));
+        // Asked through its Node, the kubelet may have worked until its status loop was due.
+        let lag = STATUS_LOOP * u32::from(through_pod.is_none() && host_answers);
+        let worked_until = |asked_at| self.now.min(asked_at + lag);
         let failing_since = match (asked_at, failed_at) {
             // A late report of the failed check must not postpone the mark.
             (Some(asked_at), Some(failed_at)) if asked_at.since(failed_at) <= REPORT_DELAY_MAX => {
-                asked_at.min(failed_at + ASKED_WITHIN)
+                worked_until(asked_at).min(asked_at.clamp(failed_at, failed_at + ASKED_WITHIN))
             }
-            // The kubelet may have worked until its status loop was due.
-            (Some(asked_at), _) if through_pod.is_none() && host_answers => {
-                self.now.min(asked_at + STATUS_LOOP)
-            }
-            _ => asked_at.or(failed_at).unwrap_or(since),
+            (Some(asked_at), _) => worked_until(asked_at),
+            (None, _) => failed_at.unwrap_or(since),
         };
         Doubt {
             since,

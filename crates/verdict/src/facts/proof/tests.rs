@@ -150,3 +150,14 @@ fn only_a_live_host_that_was_asked_through_its_node_gets_an_extra_status_loop() 
     assert_eq!(failing_since(|node| node.ask_through_node(50), 0), at(50));
     assert_eq!(failing_since(|node| node.ask(50), 100), at(50));
 }
+
+#[test]
+fn a_check_that_fails_during_the_status_loop_dates_the_failure() {
+    let failing_since = |failed| {
+        let mut scene = Scene::new(|node| node.ask_through_node(50));
+        scene.node.contact.record_packet(at(100));
+        scene.node.fail_api_check(failed);
+        scene.facts().doubt.unwrap().failing_since
+    };
+    assert_eq!([49, 54, 70].map(failing_since), [50, 54, 61].map(at));
+}
