@@ -233,11 +233,18 @@ pub(crate) async fn out_of_memory(world: World) -> World {
     let marks = MarkCounter::start(&world);
     guest.start_shell(FILL).await.unwrap();
     assert!(time_to_mark(&world, "its memory began to fill").await <= Duration::from_secs(85));
-    // The agent may still get a packet out now and then.
+    // The kernel decides whether the agent stalls too. One that still runs reports its kubelet.
     let explained = eventually(SOON, "explain to name the cause", async || {
         let output = plugin::admin_output(&world, &["explain", NAME]).await;
         assert!(!output.contains("check the firewalls"), "{output}");
-        ensure!(output.contains("seems to hang"), "{output}");
+        let causes = [
+            "seems to hang",
+            "agent reports that both kubelet ports fail",
+        ];
+        ensure!(
+            causes.iter().any(|cause| output.contains(cause)),
+            "{output}"
+        );
         Ok(Some(()))
     });
     explained.await.unwrap();
