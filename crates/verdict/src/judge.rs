@@ -328,8 +328,8 @@ impl Judge {
         self.census.seen
     }
 
-    /// Records that this process runs `late`. For a while, the judge then verifies fewer cases in a second, and
-    /// evaluates them less often.
+    /// Records that this process runs `late`. For a while, the judge then verifies fewer cases in a second,
+    /// evaluates them less often, and reads fewer Leases at once.
     pub fn record_delay(&mut self, now: Moment, late: Duration) {
         self.delay.record(now, late);
     }

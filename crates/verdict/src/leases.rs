@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swimlet_protocol::Moment;
+use swimlet_protocol::{Delay, Moment};
 
 use crate::constants::{
     HEARTBEAT_LOOK, HEARTBEAT_LOOK_FIRST, HEARTBEAT_LOOKS_PER_SECOND, HEARTBEAT_READS_MAX,
@@ -18,6 +18,8 @@ use crate::state::Node;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LeaseReads {
     in_flight: usize,
+    /// The part of [`LEASE_READS_MAX`] that a late process leaves unused.
+    held_back: usize,
     /// The number of nodes without an agent, which only the fallback monitors.
     fallback_nodes: u32,
     /// The reads that the fallback may still request before the next sweep.
@@ -38,7 +40,7 @@ impl LeaseReads {
         if node.is_marked() || !node.heartbeats.read_is_due(now, interval) {
             return false;
         }
-        if self.in_flight >= LEASE_READS_MAX {
+        if self.in_flight + self.held_back >= LEASE_READS_MAX {
             self.postponed += 1;
             return false;
         }
@@ -75,6 +77,15 @@ impl LeaseReads {
         let requested = self.request(now, node, interval, outbox);
         self.fallback_budget -= u32::from(requested);
         requested
+    }
+
+    /// Shrinks the limit of a late process (ADR 49). A stall discards every read, and reading them all
+    /// again at once would cause the next stall. A leader of more `nodes` has more CPU time for that.
+    pub(crate) fn slow_down(&mut self, nodes: usize, delay: Delay) {
+        let limit = nodes
+            .max(LEASE_READS_MAX)
+            .div_ceil(delay.slowdown() as usize);
+        self.held_back = LEASE_READS_MAX.saturating_sub(limit);
     }
 
     /// Gives the fallback its budget for the next second.

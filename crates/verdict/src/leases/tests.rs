@@ -43,6 +43,20 @@ fn at_the_limit_a_read_waits_until_another_ends() {
 }
 
 #[test]
+fn a_late_leader_of_few_nodes_reads_fewer_leases_at_once_but_never_none() {
+    let limit = |nodes, late_ms| {
+        let (mut reads, mut delay) = (LeaseReads::default(), Delay::default());
+        delay.record(at(0), Duration::from_millis(late_ms));
+        reads.slow_down(nodes, delay);
+        (0..100)
+            .take_while(|_| request(&mut reads, &mut node(0)))
+            .count()
+    };
+    assert_eq!([0, 20, 1_000].map(|late| limit(3, late)), [64, 32, 2]);
+    assert_eq!([500, 5_000].map(|nodes| limit(nodes, 1_000)), [10, 64]);
+}
+
+#[test]
 fn the_fallback_keeps_to_its_budget_and_its_share_of_the_reads_in_flight() {
     let budget = 2 * HEARTBEAT_LOOKS_PER_SECOND as usize;
     for (completes, limit) in [(true, budget), (false, HEARTBEAT_READS_MAX)] {
