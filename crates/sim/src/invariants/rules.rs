@@ -21,8 +21,9 @@ use requests::{Delays, TIMEOUT};
 const JOINS: Duration = Duration::from_secs(30);
 /// The time in which an aggregator that can write must replace a leader that cannot.
 const ELECTION: Duration = Duration::from_secs(25);
-/// How much later a mark may come while an aggregator has less CPU than docs/scale.md requires.
-pub(crate) const STARVED_EXTRA_TIME: Duration = Duration::from_secs(60);
+/// How much later a mark may come while an aggregator has less CPU than docs/scale.md requires. Each
+/// further fault can stall it, and a stall restarts every wait.
+pub(crate) const STARVED_EXTRA_TIME: Duration = Duration::from_secs(180);
 
 /// Checks [`Name::NotLater`], [`Name::NotWrong`] and [`Name::NotHasty`].
 #[derive(Default)]
