@@ -138,6 +138,7 @@ pub(crate) enum LinkTimer {
         to: MemberId,
         connection: u64,
         dial: u64,
+        answer_by: Moment,
     },
     /// A packet that must arrive is sent, or sent again.
     Transmit {

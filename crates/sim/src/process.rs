@@ -337,7 +337,7 @@ impl Process {
         };
         io.env.recorder.count().inputs += 1;
         let is_packet = matches!(arrival, Arrival::Packet(..));
-        let reading = costs::of_arrival(&arrival);
+        let reading = costs::of_arrival(&arrival, io.env.now());
         match arrival {
             Arrival::Packet(from, packet) => instance.receive(io, from, packet),
             Arrival::Event(event) => instance.handle(io, event),

@@ -9,7 +9,7 @@ use swimlet_protocol::stream::{SyncPart, SyncRequest};
 use swimlet_protocol::{Few, Frame, Identity, MemberKey, Moment};
 
 use super::dials::{Accepted, Dials, Goal};
-use super::handshakes::{Admission, Handshakes};
+use super::handshakes::{ANSWER_WITHIN, Admission, Handshakes};
 use super::path::{self, ACK_BYTES};
 use super::streams::Streams;
 use crate::env::Env;
@@ -267,9 +267,18 @@ impl Endpoint {
             }
             LinkTimer::StartDial { dial } => self.dials.try_next_address(env, dial),
             LinkTimer::Accept {
+                connection,
+                answer_by,
+                ..
+            } if env.now() > answer_by => {
+                self.handshakes.abandon(connection);
+                None
+            }
+            LinkTimer::Accept {
                 to,
                 connection,
                 dial,
+                ..
             } => {
                 let (datagrams, bytes) = SERVER_HANDSHAKE;
                 env.recorder.count_sent(self.me, datagrams, bytes);
@@ -356,6 +365,7 @@ impl Endpoint {
                     to,
                     connection,
                     dial,
+                    answer_by: now + ANSWER_WITHIN,
                 };
                 env.set_timer(self.me, delay, ProcessEvent::Link(accept));
             }

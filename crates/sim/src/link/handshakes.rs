@@ -10,6 +10,8 @@ use swimlet_protocol::Moment;
 const HANDSHAKES_MAX: usize = 64;
 /// From this many incoming handshakes on, a client must validate its address, as in the transport.
 const RETRY_FROM: usize = 16;
+/// A handshake that waits longer for the CPU is ignored, as in the transport: its dial would time out.
+pub(super) const ANSWER_WITHIN: Duration = Duration::from_millis(250);
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The server's CPU time for a handshake: half of what was measured for both sides.
 const CPU_TIME: Duration = Duration::from_micros(400);
@@ -65,6 +67,10 @@ impl Handshakes {
     pub(super) fn complete(&mut self, now: Moment, connection: u64) -> Option<SocketAddr> {
         let (source, began) = self.pending.remove(&connection)?;
         (now.since(began) < TIMEOUT).then_some(source)
+    }
+
+    pub(super) fn abandon(&mut self, connection: u64) {
+        self.pending.remove(&connection);
     }
 
     pub(super) fn expire(&mut self, now: Moment) {

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use swimlet_protocol::Frame;
 use swimlet_protocol::frame::PortAnswer;
 use swimlet_protocol::stream::SyncPart;
+use swimlet_protocol::{Frame, Moment};
 use swimlet_roles::member::Output;
 
 use super::inbox::Arrival;
@@ -31,7 +31,7 @@ const TICK_PER_NODE: Duration = Duration::from_nanos(500);
 const TICK_PER_CASE: Duration = Duration::from_micros(30);
 
 /// The cost of reading an input, without that of the outputs that it causes.
-pub(super) fn of_arrival(arrival: &Arrival) -> Duration {
+pub(super) fn of_arrival(arrival: &Arrival, now: Moment) -> Duration {
     match arrival {
         Arrival::Packet(_, packet) => match packet {
             Packet::Accept { .. } => HANDSHAKE,
@@ -48,7 +48,9 @@ pub(super) fn of_arrival(arrival: &Arrival) -> Duration {
             _ => DATAGRAM,
         },
         Arrival::Event(event) => match event {
-            ProcessEvent::Link(LinkTimer::Accept { .. }) => HANDSHAKE / 2,
+            ProcessEvent::Link(LinkTimer::Accept { answer_by, .. }) if now <= *answer_by => {
+                HANDSHAKE / 2
+            }
             ProcessEvent::PortChecked {
                 answer: PortAnswer::Tls { .. },
                 ..
