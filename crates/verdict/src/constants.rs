@@ -121,8 +121,8 @@ pub const LEASE_UNDER_WAY_MAX: Duration = Duration::from_secs(3);
 /// A Lease read that is not answered within this time counts as failed: twice the Kubernetes
 /// client's call timeout.
 pub const LEASE_READ_TIMEOUT: Duration = Duration::from_secs(10);
-/// The maximum number of Lease reads in flight. It matches the Kubernetes client's limit, so no
-/// read queues for long.
+/// The maximum number of Lease reads in flight. It matches the capacity of the Kubernetes
+/// client's queue.
 pub const LEASE_READS_MAX: usize = 64;
 
 /// The interval between Lease reads for a node that is monitored by heartbeats alone, while it

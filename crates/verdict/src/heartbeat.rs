@@ -121,6 +121,11 @@ impl HeartbeatTrack {
         self.outdated = false;
     }
 
+    /// When the read in flight was requested.
+    pub(crate) const fn read_asked_at(&self) -> Option<Moment> {
+        self.asked_at
+    }
+
     pub(crate) fn in_flight(&self) -> bool {
         self.asked_at.is_some()
     }

@@ -5,21 +5,28 @@ use std::time::Duration;
 use swimlet_protocol::{Delay, Moment};
 
 use crate::constants::{
-    HEARTBEAT_LOOK, HEARTBEAT_LOOK_FIRST, HEARTBEAT_LOOKS_PER_SECOND, HEARTBEAT_READS_MAX,
-    LEASE_READ_INTERVAL, LEASE_READS_MAX,
+    ECHO_WITHIN, HEARD_WITHIN, HEARTBEAT_LOOK, HEARTBEAT_LOOK_FIRST, HEARTBEAT_LOOKS_PER_SECOND,
+    HEARTBEAT_READS_MAX, LEASE_READ_INTERVAL, LEASE_READS_MAX,
 };
 use crate::input::LeaseRead;
 use crate::nodes::Nodes;
 use crate::outbox::Outbox;
 use crate::output::Output;
+use crate::pace;
 use crate::standing::Stats;
 use crate::state::Node;
+use crate::time::Happened;
+
+/// The reads that the Kubernetes client sends at once. Further ones wait in its queue.
+const SENT_AT_ONCE: usize = 16;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LeaseReads {
     in_flight: usize,
-    /// The part of [`LEASE_READS_MAX`] that a late process leaves unused.
+    /// The part of [`LEASE_READS_MAX`] that a late process or a slow API server leaves unused.
     held_back: usize,
+    /// When the latest successful read ended, if it was slow.
+    slow_read_at: Option<Moment>,
     /// The number of nodes without an agent, which only the fallback monitors.
     fallback_nodes: u32,
     /// The reads that the fallback may still request before the next sweep.
@@ -79,13 +86,22 @@ impl LeaseReads {
         requested
     }
 
-    /// Shrinks the limit of a late process (ADR 49). A stall discards every read, and reading them all
-    /// again at once would cause the next stall. A leader of more `nodes` has more CPU time for that.
-    pub(crate) fn slow_down(&mut self, nodes: usize, delay: Delay) {
-        let limit = nodes
-            .max(LEASE_READS_MAX)
-            .div_ceil(delay.slowdown() as usize);
-        self.held_back = LEASE_READS_MAX.saturating_sub(limit);
+    /// Sets the limit on reads in flight.
+    ///
+    /// A stall discards every read, and reading them all again at once would cause the next stall. While
+    /// the API server is slow, a read that waits in the client's queue ends too late to allow a mark.
+    pub(crate) fn set_limit(&mut self, now: Moment, nodes: usize, delay: Delay) {
+        let most = if self.are_slow(now) {
+            SENT_AT_ONCE
+        } else {
+            LEASE_READS_MAX
+        };
+        self.held_back = LEASE_READS_MAX - pace::burst(LEASE_READS_MAX, nodes, delay).min(most);
+    }
+
+    /// Whether the latest read is recent, and shows a slow API server.
+    pub(crate) fn are_slow(&self, now: Moment) -> bool {
+        self.slow_read_at.is_younger(now, HEARD_WITHIN)
     }
 
     /// Gives the fallback its budget for the next second.
@@ -97,6 +113,11 @@ impl LeaseReads {
 
     /// Records the result of a read.
     pub(crate) fn complete(&mut self, now: Moment, node: &mut Node, read: LeaseRead) {
+        if let Some(asked_at) = node.heartbeats.read_asked_at()
+            && read != LeaseRead::Failed
+        {
+            self.slow_read_at = (now.since(asked_at) > ECHO_WITHIN).then_some(now);
+        }
         self.release(node);
         node.heartbeats.complete_read(now, read);
     }

@@ -1,4 +1,4 @@
-//! How many cases the judge verifies in a second: a budget that shrinks while the process runs late (ADR 49).
+//! The judge's budgets for verifications and API calls, which shrink while the process runs late (ADR 49).
 
 use std::time::Duration;
 
@@ -10,6 +10,15 @@ const PERIOD: Duration = Duration::from_millis(400);
 const ALL_NODES_WITHIN_S: usize = 4;
 /// The full rate of a small cluster.
 const CASES_PER_SECOND_MIN: usize = 40;
+
+/// The leader of a smaller cluster is assumed to have as much CPU time as one of this many nodes.
+const BURST_NODES_MIN: usize = 64;
+
+/// How many of `full` API calls a process may begin at once. A leader of more `nodes` has more CPU time.
+pub(crate) fn burst(full: usize, nodes: usize, delay: Delay) -> usize {
+    let capacity = full * nodes.max(BURST_NODES_MIN) / BURST_NODES_MIN;
+    capacity.div_ceil(delay.slowdown() as usize).min(full)
+}
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Pace {

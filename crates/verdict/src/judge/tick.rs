@@ -26,7 +26,8 @@ impl Judge {
         if sweeps {
             self.sweep();
         }
-        self.leases.slow_down(self.world.nodes.len(), self.delay);
+        self.leases
+            .set_limit(self.now, self.world.nodes.len(), self.delay);
         self.confirm_silences();
         // Leaving an API server aborts slow writes. While it answers slowly, that would cost the lead.
         if self.echoes.slowest(self.now).is_zero() {

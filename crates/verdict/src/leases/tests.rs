@@ -47,13 +47,30 @@ fn a_late_leader_of_few_nodes_reads_fewer_leases_at_once_but_never_none() {
     let limit = |nodes, late_ms| {
         let (mut reads, mut delay) = (LeaseReads::default(), Delay::default());
         delay.record(at(0), Duration::from_millis(late_ms));
-        reads.slow_down(nodes, delay);
+        reads.set_limit(at(0), nodes, delay);
         (0..100)
             .take_while(|_| request(&mut reads, &mut node(0)))
             .count()
     };
     assert_eq!([0, 20, 1_000].map(|late| limit(3, late)), [64, 32, 2]);
     assert_eq!([500, 5_000].map(|nodes| limit(nodes, 1_000)), [10, 64]);
+}
+
+#[test]
+fn no_read_is_queued_behind_a_slow_api_server() {
+    let limit = |took, read, later| {
+        let (mut reads, mut first) = (LeaseReads::default(), node(0));
+        request(&mut reads, &mut first);
+        reads.complete(at(took), &mut first, read);
+        reads.set_limit(at(took + later), 3, Delay::default());
+        (0..100)
+            .take_while(|_| request(&mut reads, &mut node(0)))
+            .count()
+    };
+    assert_eq!(limit(3, LeaseRead::None, 0), 16);
+    assert_eq!(limit(2, LeaseRead::None, 0), 64);
+    assert_eq!(limit(3, LeaseRead::Failed, 0), 64);
+    assert_eq!(limit(3, LeaseRead::None, 25), 64);
 }
 
 #[test]
