@@ -30,7 +30,7 @@ impl Judge {
             .set_limit(self.now, self.world.nodes.len(), self.delay);
         self.confirm_silences();
         // Leaving an API server aborts slow writes. While it answers slowly, that would cost the lead.
-        if self.echoes.slowest(self.now).is_zero() {
+        if self.echoes.slowest(self.now).is_zero() && !self.leases.are_slow(self.now) {
             self.api_hosts.update(self.now, &self.world.nodes);
         }
         self.take_census();

@@ -54,12 +54,22 @@ fn a_slow_api_server_is_not_left_when_its_host_falls_silent() {
     each_prevents(
         &with(&crash(), |scene| scene.node_mut().control_plane = true),
         |scene| with(scene, tick).judge.take_silent_api_host().is_some(),
-        &[|scene| {
-            scene.judge.echoes.confirm(Echo {
-                asked_at: at(96),
-                seen_at: at(100),
-            })
-        }],
+        &[
+            |scene| {
+                scene.judge.echoes.confirm(Echo {
+                    asked_at: at(96),
+                    seen_at: at(100),
+                })
+            },
+            |scene| {
+                let mut other = node(9);
+                other.heartbeats.start_read(at(96));
+                scene
+                    .judge
+                    .leases
+                    .complete(at(100), &mut other, crate::LeaseRead::None);
+            },
+        ],
     );
 }
 
