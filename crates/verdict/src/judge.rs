@@ -329,7 +329,7 @@ impl Judge {
     }
 
     /// Records that this process runs `late`. For a while, the judge then verifies fewer cases in a second,
-    /// evaluates them less often, and reads fewer Leases at once.
+    /// evaluates them less often, and begins fewer API calls at once.
     pub fn record_delay(&mut self, now: Moment, late: Duration) {
         self.delay.record(now, late);
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use swimlet_protocol::{Moment, NodeName, RateLimiter, Zone};
+use swimlet_protocol::{Delay, Moment, NodeName, RateLimiter, Zone};
 
 use crate::constants::{
     API_SERVER_LOST_FOR, ASK_AGAIN_AFTER, ASK_GAP_MIN, CONTROL_BURST, CONTROL_INTERVAL,
@@ -14,6 +14,7 @@ use crate::echo_health::EchoHealth;
 use crate::nodes::{Nodes, Slot};
 use crate::outbox::Outbox;
 use crate::output::Output;
+use crate::pace;
 use crate::request::{AgentPod, RequestStats};
 use crate::state::Node;
 use crate::time::Happened;
@@ -81,13 +82,13 @@ impl Requester {
     /// which postpones its node's mark by most of a minute.
     ///
     /// If requests fail and none is echoed, waiting would only delay those through Nodes.
-    pub(crate) fn room(&self, view: &View<'_>) -> usize {
+    pub(crate) fn room(&self, view: &View<'_>, delay: Delay) -> usize {
         let is_broken = self.failed_at.is_within(view.now, ECHO_GAP_MAX)
             && !view.echoes.worked_recently(view.now);
         match self.has_backlog.filter(|_| !is_broken) {
             None => usize::MAX,
             Some(true) => 0,
-            Some(false) => REQUESTS_PER_TICK,
+            Some(false) => pace::burst(REQUESTS_PER_TICK, view.world.nodes.len(), delay),
         }
     }
 

@@ -236,7 +236,7 @@ impl Judge {
                 }
             }
             let suspects = requester::suspects(&self.view());
-            let room = self.requester.room(&self.view());
+            let room = self.requester.room(&self.view(), self.delay);
             is_backed_up = suspects.len() > room;
             for suspect in suspects.into_iter().take(room) {
                 let node = &mut self.world.nodes[suspect];

@@ -37,9 +37,9 @@ fn a_backlog_delays_requests_unless_they_fail_and_no_kubelet_echoes() {
     let (mut scene, mut requester) = (Scene::new(|_| ()), Requester::default());
     requester.set_backlog(true);
     requester.record_failure(at(99), None);
-    assert_eq!(requester.room(&scene.view()), 0);
+    assert_eq!(requester.room(&scene.view(), Delay::default()), 0);
     scene.echoes = EchoHealth::default();
-    assert_eq!(requester.room(&scene.view()), usize::MAX);
+    assert_eq!(requester.room(&scene.view(), Delay::default()), usize::MAX);
 }
 
 #[test]

@@ -99,9 +99,11 @@ fn a_control_request_needs_a_waiting_suspect_and_a_healthy_node() {
 fn suspects_wait_for_a_backlog_unless_requests_fail_anyway() {
     let mut judge = without_leases().judge;
     judge.echoes = EchoHealth::default();
-    let room = |judge: &Judge| judge.requester.room(&judge.view());
+    let room = |judge: &Judge| judge.requester.room(&judge.view(), judge.delay);
     judge.set_request_backlog(false);
     assert_eq!(room(&judge), 16);
+    judge.record_delay(judge.now, secs(1));
+    assert_eq!(room(&judge), 1);
     judge.set_request_backlog(true);
     assert_eq!(room(&judge), 0);
     judge.requester.record_failure(judge.now, None);
