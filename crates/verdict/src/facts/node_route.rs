@@ -8,6 +8,7 @@ use std::time::Duration;
 use swimlet_protocol::Moment;
 
 use crate::constants::{NODE_CONTROL_LEAD, NODE_ECHO_WITHIN, RENEWAL_SEEN_WITHIN, STATUS_LOOP};
+use crate::facts::Sight;
 use crate::state::Node;
 use crate::suspicion::Suspicion;
 use crate::table::Port;
@@ -17,10 +18,12 @@ use crate::wait::Wait;
 
 impl View<'_> {
     /// Whether requests through the Node are on, and nothing faster will show if its kubelet lives: a
-    /// default Lease, or the end of an announced shutdown.
+    /// default Lease, or witnesses of the end of an announced shutdown.
     pub(crate) fn may_ask_through_node(&self, node: &Node) -> bool {
         let port = node.case.as_ref().and_then(Suspicion::port);
-        let has_shut_down = node.is_shutting_down() && port == Some(Port::Silent);
+        let has_shut_down = node.is_shutting_down()
+            && port == Some(Port::Silent)
+            && self.peers(node).sight != Sight::Unverifiable;
         node.node_requests.is_allowed()
             && !self.api.leases_suffice()
             && !node.heartbeats.renews_within(RENEWAL_SEEN_WITHIN)

@@ -94,6 +94,11 @@ fn a_silent_host_is_asked_unless_it_announced_its_shutdown() {
     scene.node.verify(96, &[SILENCE]);
     scene.node.turn_lease_off();
     assert!(!scene.view().may_ask_through_node(&scene.node));
+    let mut unwitnessed = scene.clone();
+    unwitnessed.node.case = None;
+    unwitnessed.node.verify(80, &[SILENCE]);
+    unwitnessed.node.turn_lease_off();
+    assert!(unwitnessed.view().may_ask_through_node(&unwitnessed.node));
     scene.node.seen.lifecycle.clear();
     scene.node.track_shutdown(at(99));
     assert!(scene.view().may_ask_through_node(&scene.node));
