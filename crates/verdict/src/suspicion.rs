@@ -333,6 +333,10 @@ impl Suspicion {
         self.full_before = 0;
     }
 
+    pub(crate) const fn forget_tls_answer(&mut self) {
+        self.tls_answered_at = None;
+    }
+
     /// Whether the host answered on its kubelet's port while the agent did not.
     pub(crate) fn host_answered(&self) -> bool {
         self.tls_answered_at.is_some() || self.dead_port_since.is_some()

@@ -193,6 +193,22 @@ impl World {
             .all(is_previous_owner)
     }
 
+    /// Voids the TLS answers at a new Node's addresses, which were probably its own.
+    pub(crate) fn disown_answers(&mut self, new: &NodeSeen) {
+        let listing = new
+            .kubelets()
+            .filter_map(|socket| self.sockets.get(&socket));
+        for key in listing.flatten() {
+            if let Some(case) = self
+                .nodes
+                .by_key_mut(*key)
+                .and_then(|node| node.case.as_mut())
+            {
+                case.forget_tls_answer();
+            }
+        }
+    }
+
     pub(crate) fn add_sockets(&mut self, node: &NodeSeen) {
         for socket in node.kubelets() {
             self.sockets.entry(socket).or_default().push(node.key);

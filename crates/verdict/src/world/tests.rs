@@ -49,6 +49,22 @@ fn a_shared_address_belongs_to_a_node_only_if_the_other_is_unknown_and_was_heard
 }
 
 #[test]
+fn a_tls_answer_is_void_once_a_new_node_lists_its_address() {
+    let mut world = shared_address();
+    let case = member(&mut world, 0).open_case(at(5));
+    case.record_packet(at(9), crate::table::Port::AnswersTls);
+    let mut new = member(&mut world, 0).seen.clone();
+    let answered = |new: &NodeSeen| {
+        let mut world = world.clone();
+        world.disown_answers(new);
+        member(&mut world, 0).open_case(at(10)).host_answered()
+    };
+    assert!(!answered(&new));
+    new.addresses.clear();
+    assert!(answered(&new));
+}
+
+#[test]
 fn an_address_is_forgotten_with_the_last_node_that_lists_it() {
     let mut world = shared_address();
     for (number, remaining) in [(0, 1), (1, 0)] {
