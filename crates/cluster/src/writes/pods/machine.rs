@@ -35,6 +35,8 @@ pub const SPARED_FOR: Duration = Duration::from_secs(30);
 pub const NODE_READ_AGE_MAX: Duration = Duration::from_secs(2);
 /// The age from which an Unknown has outlasted a live kubelet's status loop and its slow request.
 const UNREVERTED_AFTER: Duration = Duration::from_secs(15);
+/// The age from which a mark may be older than a live kubelet's last chance to renew its Lease.
+const OUTDATED_AFTER: Duration = Duration::from_secs(10);
 /// How long a decision permits pod writes unless the judge confirms it again. That happens at least
 /// every 2 s, so only a stalled judge lets it expire.
 const CONFIRMED_FOR: Duration = Duration::from_secs(3);
@@ -94,7 +96,17 @@ struct State {
     /// Whether a list has shown a Ready pod. Another writer may have marked them all.
     had_ready_pods: bool,
     stage: Stage,
+    lead: Lead,
     backoff: Backoff,
+}
+
+/// Whether this aggregator has led throughout an outage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Lead {
+    Unbroken,
+    Lost,
+    /// This lasts, so that a flapping lead cannot postpone the pods for ever.
+    Regained,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -220,6 +232,7 @@ impl PodMarks {
             spared_until: None,
             had_ready_pods: false,
             stage: Stage::Waiting(now),
+            lead: Lead::Unbroken,
             backoff: Backoff::new(Duration::from_secs(1), Duration::from_secs(30), self.seed),
         };
         self.outages.insert(state.outage.node.uid.clone(), state);
@@ -231,6 +244,9 @@ impl PodMarks {
     /// Returns the passes to begin, and when to call again if nothing else changes. None begins
     /// while a `backlog` of Nodes waits for the writer. A leader that may not write still lists pods.
     pub fn due(&mut self, now: Now, leads: bool, backlog: usize) -> (Vec<Outage>, Option<Moment>) {
+        for state in self.outages.values_mut() {
+            state.track_lead(now.moment, leads);
+        }
         let mut passes = Vec::new();
         let mut wake = self.backoff_until.filter(|until| *until > now.moment);
         if !leads || backlog > 0 || wake.is_some() {
@@ -350,6 +366,24 @@ impl State {
 
     fn is_unfinished(&self) -> bool {
         self.confirmed_at.is_some() && self.stage != Stage::Done
+    }
+
+    /// An API outage ends the lead, and keeps a kubelet that has recovered from reverting its mark. So
+    /// after an election, the pods of an old mark wait until a live kubelet has done that.
+    fn track_lead(&mut self, now: Moment, leads: bool) {
+        match (self.lead, leads) {
+            (Lead::Unbroken, false) => self.lead = Lead::Lost,
+            (Lead::Lost, true) => {
+                self.lead = Lead::Regained;
+                if let Stage::Waiting(due) | Stage::Blocked(due) = self.stage
+                    && self.outage.is_own_mark()
+                    && now.since(self.seen_at) >= OUTDATED_AFTER
+                {
+                    self.stage = Stage::Waiting(due.max(now + UNREVERTED_AFTER));
+                }
+            }
+            _ => {}
+        }
     }
 
     fn may_mark(&self, now: Now, node: &KnownNode) -> bool {

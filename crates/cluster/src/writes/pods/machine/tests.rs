@@ -103,6 +103,21 @@ fn a_pass_waits_for_the_lead_for_the_writer_and_for_a_free_place() {
 }
 
 #[test]
+fn after_an_election_the_pods_of_an_old_mark_wait_once_for_a_revert() {
+    let elected_at = |seconds| {
+        let mut marks = seeing(&marked());
+        assert_eq!(marks.due(now(0), false, 0).0, []);
+        let (passes, wake) = marks.due(now(seconds), true, 0);
+        (marks, passes.len(), wake)
+    };
+    assert_eq!(elected_at(9).1, 1);
+    let (mut marks, passes, wake) = elected_at(10);
+    assert_eq!((passes, wake), (0, Some(at(25))));
+    assert_eq!(marks.due(now(20), false, 0).0, []);
+    only_pass(&mut marks, now(25));
+}
+
+#[test]
 fn a_late_mark_of_a_replaced_node_is_ignored() {
     let mut marks = seeing(&marked());
     marks.node_removed(&node());
