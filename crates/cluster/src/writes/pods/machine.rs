@@ -37,6 +37,8 @@ pub const NODE_READ_AGE_MAX: Duration = Duration::from_secs(2);
 const UNREVERTED_AFTER: Duration = Duration::from_secs(15);
 /// The age from which a mark may be older than a live kubelet's last chance to renew its Lease.
 const OUTDATED_AFTER: Duration = Duration::from_secs(10);
+/// How long a Node's pods wait for the marks of other Nodes, which can take minutes behind a slow API server.
+const BACKLOG_WAIT: Duration = Duration::from_secs(30);
 /// How long a decision permits pod writes unless the judge confirms it again. That happens at least
 /// every 2 s, so only a stalled judge lets it expire.
 const CONFIRMED_FOR: Duration = Duration::from_secs(3);
@@ -241,20 +243,25 @@ impl PodMarks {
 
 /// Passes.
 impl PodMarks {
-    /// Returns the passes to begin, and when to call again if nothing else changes. None begins
-    /// while a `backlog` of Nodes waits for the writer. A leader that may not write still lists pods.
+    /// Returns the passes to begin, and when to call again if nothing else changes. While a
+    /// `backlog` of Nodes waits for the writer, only one pass runs, for an outage of 30 s or more.
+    /// A leader that may not write still lists pods.
     pub fn due(&mut self, now: Now, leads: bool, backlog: usize) -> (Vec<Outage>, Option<Moment>) {
         for state in self.outages.values_mut() {
             state.track_lead(now.moment, leads);
         }
         let mut passes = Vec::new();
         let mut wake = self.backoff_until.filter(|until| *until > now.moment);
-        if !leads || backlog > 0 || wake.is_some() {
+        if !leads || wake.is_some() {
             return (passes, wake);
         }
+        let (at_once, wait) = match backlog {
+            0 => (NODES_AT_ONCE, Duration::ZERO),
+            _ => (1, BACKLOG_WAIT),
+        };
         for (uid, state) in &mut self.outages {
             let due = match state.stage {
-                _ if self.running >= NODES_AT_ONCE => break,
+                _ if self.running >= at_once => break,
                 _ if state.confirmed_at.is_none() => continue,
                 Stage::Running | Stage::Done => continue,
                 Stage::Blocked(_) if state.may_mark(now, &self.nodes[uid]) => {
@@ -263,6 +270,7 @@ impl PodMarks {
                 }
                 Stage::Waiting(due) | Stage::Blocked(due) => due,
             };
+            let due = due.max(state.seen_at + wait);
             if due > now.moment {
                 wake = Some(wake.map_or(due, |wake| wake.min(due)));
             } else {

@@ -103,6 +103,14 @@ fn a_pass_waits_for_the_lead_for_the_writer_and_for_a_free_place() {
 }
 
 #[test]
+fn a_lasting_backlog_of_the_writer_leaves_room_for_one_pass() {
+    let mut marks = with_marked_nodes(3);
+    assert_eq!(marks.due(now(29), true, 1), (vec![], Some(at(30))));
+    assert_eq!(marks.due(now(30), true, 1).0.len(), 1);
+    assert_eq!(passes(&mut marks, now(30)).len(), 2);
+}
+
+#[test]
 fn after_an_election_the_pods_of_an_old_mark_wait_once_for_a_revert() {
     let elected_at = |seconds| {
         let mut marks = seeing(&marked());
