@@ -11,7 +11,8 @@ pub(crate) struct Recorder {
     records: Vec<Record>,
     /// Whether [`What::Held`] and [`What::Accused`] are recorded.
     views: bool,
-    leader: Option<MemberId>,
+    /// The aggregators that believe that they lead, in the order in which they learned it.
+    leaders: Vec<MemberId>,
     counters: Counters,
     /// Indexed by member; as long as the highest member that has sent anything.
     traffic: Vec<Traffic>,
@@ -23,7 +24,7 @@ impl Recorder {
         Self {
             records: Vec::new(),
             views: true,
-            leader: None,
+            leaders: Vec::new(),
             counters: Counters::default(),
             traffic: Vec::new(),
             trace: Trace::new(seed),
@@ -58,17 +59,18 @@ impl Recorder {
         self.views = on;
     }
 
-    /// The aggregator that most recently learned that it leads, unless it has stopped leading.
+    /// The aggregator that most recently learned that it leads, of those that have not stopped leading.
     pub(crate) fn leader(&self) -> Option<MemberId> {
-        self.leader
+        self.leaders.last().copied()
     }
 
     pub(crate) fn record_leadership(&mut self, at: Moment, member: MemberId, leads: bool) {
+        let was_latest = self.leader() == Some(member);
+        self.leaders.retain(|leader| *leader != member);
         if leads {
-            self.leader = Some(member);
+            self.leaders.push(member);
             self.record(at, What::Leads { member });
-        } else if self.leader == Some(member) {
-            self.leader = None;
+        } else if was_latest {
             self.record(at, What::Follows { member });
         }
     }
