@@ -3,6 +3,8 @@
 //! A node has two proofs, its latest heartbeat and its latest passed check. Each lasts until it expires,
 //! or until the first bad sign after it. The node is in doubt once both have ended.
 
+use std::time::Duration;
+
 use swimlet_protocol::Moment;
 
 use crate::constants::{
@@ -74,10 +76,20 @@ impl View<'_> {
         let asked_at = through_pod
             .or(node.node_request_since())
             .map(|at| at.max(since));
-        // Asked through its Node, the kubelet may have worked until its status loop was due.
-        let lag = STATUS_LOOP * u32::from(through_pod.is_none() && host_answers);
+        // Asked through its Node, the kubelet may have worked until its status loop was due. The proof
+        // check cannot show that it failed sooner, because a rejected token fails that too.
+        let (lag, known_failed_at) = if through_pod.is_none() && host_answers {
+            let [_proof, others @ ..] = self.failed_checks(node);
+            let since_proof = others
+                .into_iter()
+                .flatten()
+                .filter(|at| failed_at.is_some_and(|first| *at >= first));
+            (STATUS_LOOP, since_proof.min())
+        } else {
+            (Duration::ZERO, failed_at)
+        };
         let worked_until = |asked_at| self.now.min(asked_at + lag);
-        let failing_since = match (asked_at, failed_at) {
+        let failing_since = match (asked_at, known_failed_at) {
             // A late report of the failed check must not postpone the mark.
             (Some(asked_at), Some(failed_at)) if asked_at.since(failed_at) <= REPORT_DELAY_MAX => {
                 worked_until(asked_at).min(asked_at.clamp(failed_at, failed_at + ASKED_WITHIN))

@@ -161,3 +161,15 @@ fn a_check_that_fails_during_the_status_loop_dates_the_failure() {
     };
     assert_eq!([49, 54, 70].map(failing_since), [50, 54, 61].map(at));
 }
+
+#[test]
+fn a_failed_proof_check_alone_does_not_shorten_the_status_loop() {
+    let mut scene = Scene::new(|node| node.ask_through_node(50));
+    scene.node.contact.record_packet(at(100));
+    (scene.node.proof).record(at(49), Some(secs(5)), Some(secs(0)));
+    let doubt = scene.facts().doubt.unwrap();
+    assert_eq!(
+        (doubt.failed_at, doubt.failing_since),
+        (Some(at(49)), at(61))
+    );
+}
