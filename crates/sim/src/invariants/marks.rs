@@ -50,7 +50,10 @@ const DATABASE_WAIT: Duration = Duration::from_secs(40);
 /// When the node had last been healthy and fully connected for a while, up to `until`.
 pub(super) fn last_healthy(facts: &dyn Facts, node: NodeId, until: Moment) -> Option<Moment> {
     last_held(facts.history(node), until, INNOCENT_FOR, |truth| {
-        is_node_healthy(truth) && truth.agent && truth.mesh.min(truth.kubelet_port) == Reach::All
+        is_node_healthy(truth)
+            && truth.agent
+            && !truth.agent_frozen
+            && truth.mesh.min(truth.kubelet_port) == Reach::All
     })
 }
 
