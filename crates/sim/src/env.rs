@@ -57,7 +57,12 @@ impl Env {
 
     /// Whether an API server runs on this node.
     pub(crate) fn is_control_plane(&self, node: NodeId) -> bool {
-        node.0 < u32::from(self.topology.api_servers)
+        node.0 < self.api_servers()
+    }
+
+    /// The number of API servers. A node runs one at most.
+    pub(crate) fn api_servers(&self) -> u32 {
+        u32::from(self.topology.api_servers).min(self.topology.nodes)
     }
 
     pub(crate) fn now(&self) -> Moment {

@@ -166,7 +166,7 @@ impl Kubelets {
         if !env.is_control_plane(lost) {
             return;
         }
-        let servers = usize::from(env.topology().api_servers);
+        let servers = env.api_servers() as usize;
         // Clients leave a server that has stopped answering, and none uses one that is still starting.
         let served_until = last_held(env.truth.history(lost), env.now(), API_SERVER_START, runs);
         let Some(lost_at) = served_until else {

@@ -91,7 +91,7 @@ impl Connections {
 }
 
 fn dial(env: &Env, now: Moment, rng: &mut SmallRng) -> Connection {
-    let servers = u32::from(env.topology().api_servers);
+    let servers = env.api_servers();
     if !(0..servers).any(|server| env.hosts.has_power(NodeId(server))) {
         return Connection {
             server: None,

@@ -473,3 +473,19 @@ fn join_propagation_times(world: &mut World) -> [Duration; 3] {
     }
     panic!("some members never learned of the new node");
 }
+
+#[test]
+fn a_cluster_with_fewer_nodes_than_api_servers_runs_one_on_each() {
+    let topology = Topology {
+        nodes: 2,
+        zones: 1,
+        aggregators: 2,
+        api_servers: 5,
+        ..Topology::default()
+    };
+    for seed in 1..=4 {
+        let mut world = World::new(&topology, &Network::default(), seed).unwrap();
+        world.run_for(Duration::from_secs(10));
+        assert!(world.leader().is_some());
+    }
+}
