@@ -13,6 +13,7 @@ use crate::fault::Fault;
 use crate::record::{FaultId, MemberId, NodeId, Reach, Record, What};
 use crate::settings::Settings;
 use crate::truth::last_held;
+use crate::units::Span;
 
 pub(super) struct Fresh;
 
@@ -77,16 +78,15 @@ impl Delayed {
     fn delay(&self, facts: &dyn Facts, node: NodeId, at: Moment) -> Duration {
         let default = facts.topology().node_mark_delay;
         let samples = self.settings.samples(at.before(SETTING_SEEN_WITHIN), at);
-        let delays = samples.map(|at| {
-            let delay = self.settings.delay(node, at, default);
-            if self.settings.has_database(node, at) {
-                delay.max(DATABASE_WAIT)
-            } else {
-                delay
-            }
-        });
+        let delays = samples.map(|at| mark_delay(&self.settings, node, at, default));
         delays.min().unwrap_or_default()
     }
+}
+
+/// The node mark delay of a node's pool, or the wait for its database pod.
+pub(super) fn mark_delay(settings: &Settings, node: NodeId, at: Moment, default: Span) -> Duration {
+    let wait = DATABASE_WAIT * u32::from(settings.has_database(node, at));
+    settings.delay(node, at, default).max(wait)
 }
 
 impl Checker for Delayed {

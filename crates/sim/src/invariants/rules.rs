@@ -9,6 +9,7 @@ use std::time::Duration;
 use swimlet_checker::{self as checker, Bounds, Cluster, GRACE, Held, RENEWAL, Rule, Tally};
 use swimlet_protocol::{Moment, Role};
 
+use super::marks::mark_delay;
 use super::{Checker, Facts, Name, NodeFacts, Reporter, does_kubelet_work, is_host_healthy};
 use crate::fault::{Fault, KubeletState};
 use crate::record::{FaultId, MemberId, NodeId, Reach, Record, Truth, What};
@@ -225,7 +226,12 @@ impl Rules {
             limit.is_some_and(|limit| limit < required)
         });
         for node in 0..nodes {
-            let delay = settings.delay(NodeId(node), now, facts.topology().node_mark_delay);
+            let delay = mark_delay(
+                settings,
+                NodeId(node),
+                now,
+                facts.topology().node_mark_delay,
+            );
             let extra_time = delay + STARVED_EXTRA_TIME * u32::from(is_starved);
             self.checker.set_extra_time(node as usize, extra_time);
         }
