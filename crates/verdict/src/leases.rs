@@ -68,7 +68,8 @@ impl LeaseReads {
         node: &mut Node,
         outbox: &mut Outbox,
     ) -> bool {
-        if self.fallback_budget == 0 || self.in_flight >= HEARTBEAT_READS_MAX {
+        let held_back = self.held_back * HEARTBEAT_READS_MAX / LEASE_READS_MAX;
+        if self.fallback_budget == 0 || self.in_flight + held_back >= HEARTBEAT_READS_MAX {
             return false;
         }
         let interval = if node.heartbeats.missed_two_periods(now) {

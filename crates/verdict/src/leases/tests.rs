@@ -90,6 +90,17 @@ fn the_fallback_keeps_to_its_budget_and_its_share_of_the_reads_in_flight() {
 }
 
 #[test]
+fn the_fallbacks_share_shrinks_with_the_limit() {
+    let mut reads = with_budget();
+    reads.slow_read_at = Some(at(0));
+    reads.set_limit(at(0), 3, Delay::default());
+    let is_read = |number: &u64| {
+        reads.request_for_fallback(at(0), &mut node(*number), &mut Outbox::default())
+    };
+    assert_eq!((0..30).filter(is_read).count(), 4);
+}
+
+#[test]
 fn the_fallback_reads_a_stopped_lease_most_often_and_a_regular_one_least() {
     let new = with(&node(0), |node| node.read_lease(30, 0));
     let stopped = with(&node(0), |node| {
