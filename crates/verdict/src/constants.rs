@@ -199,7 +199,7 @@ pub const FULL_WAIT: Duration = Duration::from_secs(46);
 pub const DEAF_WATCH_WAIT: Duration = Duration::from_secs(70);
 /// How long missing echoes lift no circuit breaker after an API server was lost.
 pub const API_SERVER_LOST_FOR: Duration = Duration::from_secs(50);
-/// How soon after the loss of an API server peers miss the nodes that failed with it.
+/// How soon after the loss of an API server peers report the nodes that failed with it.
 pub(crate) const NOTICED_TOGETHER_WITHIN: Duration = Duration::from_secs(5);
 /// The time in which a kubelet compares its Node's status with its own: the default
 /// `nodeStatusUpdateFrequency` of 10 s, and 4% of jitter.

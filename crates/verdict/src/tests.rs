@@ -80,7 +80,7 @@ impl Facts {
                 has_open_request: false,
                 is_request_in_transit: false,
                 left_request_unanswered: false,
-                may_renew_while_deaf: false,
+                may_renew_despite_stalled_watch: false,
                 is_sample_unanswered: false,
                 can_be_asked_now: true,
                 latest_try_age: secs(0),

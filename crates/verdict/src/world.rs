@@ -193,8 +193,8 @@ impl World {
             .all(is_previous_owner)
     }
 
-    /// Voids the TLS answers at a new Node's addresses, which were probably its own.
-    pub(crate) fn disown_answers(&mut self, new: &NodeSeen) {
+    /// Discards the TLS answers at a new Node's addresses, which were probably its own.
+    pub(crate) fn discard_tls_answers(&mut self, new: &NodeSeen) {
         let listing = new
             .kubelets()
             .filter_map(|socket| self.sockets.get(&socket));

@@ -35,8 +35,8 @@ pub(crate) struct Kubelet {
     pub(crate) is_request_in_transit: bool,
     /// An accepted request's echo is overdue, and no other heartbeat has come either.
     pub(crate) left_request_unanswered: bool,
-    /// It outlived an API server, so its watch may be deaf, and its Lease renewal is not overdue yet.
-    pub(crate) may_renew_while_deaf: bool,
+    /// It outlived an API server, so its watch may be stalled, and its Lease renewal is not overdue yet.
+    pub(crate) may_renew_despite_stalled_watch: bool,
     /// The rate limit postponed its request, and a sample of its zone left theirs unanswered.
     pub(crate) is_sample_unanswered: bool,
     /// It would be bound to echo a request through its pod, and other kubelets are echoing.
@@ -117,7 +117,8 @@ impl View<'_> {
                 .is_some(),
             is_request_in_transit: is_in_transit,
             left_request_unanswered: node.unanswered_since().is_some() && !is_in_transit,
-            may_renew_while_deaf: self.outlived_api_server(node) && self.awaits_renewal(node),
+            may_renew_despite_stalled_watch: self.outlived_api_server(node)
+                && self.awaits_renewal(node),
             is_sample_unanswered: sample_is_silent || self.echoes.sample_unanswered(node).is_some(),
             can_be_asked_now: self.can_ask(node),
             latest_try_age: age(requests.tried_since()),

@@ -48,7 +48,7 @@ impl Judge {
             return;
         }
         let contact = self.world.members.remove(&seen.key).unwrap_or_default();
-        self.world.disown_answers(&seen);
+        self.world.discard_tls_answers(&seen);
         self.world.add_sockets(&seen);
         let name = seen.node.name.clone();
         let node = Node::new(self.now, seen, contact, self.config.profile);

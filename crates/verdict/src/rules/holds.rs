@@ -23,7 +23,7 @@ pub(crate) enum Chance {
 
 /// Protects a live node behind a firewall, which looks crashed to witnesses. Its kubelet must have left an
 /// *accepted* request unanswered or missed a renewal: a request that failed never reached it. With
-/// neither, it gets Kubernetes' grace period, and the full wait for a request through its Node. A deaf
+/// neither, it gets Kubernetes' grace period, and the full wait for a request through its Node. A stalled
 /// watch hides a request too, so a kubelet that outlived an API server may first renew a default Lease.
 ///
 /// It also protects a kubelet that the API server throttles. Its proof check and its pod's echo then fail,
@@ -48,7 +48,7 @@ pub(crate) fn chance_to_object(facts: &Facts, mark: Ruling) -> Chance {
     let node_had_its_turn = !kubelet.awaits_node_echo();
     if may_still_echo || kubelet.request == Request::Pending {
         Chance::AwaitsEcho
-    } else if (kubelet.left_request_unanswered && !kubelet.may_renew_while_deaf)
+    } else if (kubelet.left_request_unanswered && !kubelet.may_renew_despite_stalled_watch)
         || kubelet.is_sample_unanswered
         || kubelet.missed_renewal
         || (facts.now.since(mark.began) >= IN_TREE_GRACE && node_had_its_turn)

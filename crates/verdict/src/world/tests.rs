@@ -56,7 +56,7 @@ fn a_tls_answer_is_void_once_a_new_node_lists_its_address() {
     let mut new = member(&mut world, 0).seen.clone();
     let answered = |new: &NodeSeen| {
         let mut world = world.clone();
-        world.disown_answers(new);
+        world.discard_tls_answers(new);
         member(&mut world, 0).open_case(at(10)).host_answered()
     };
     assert!(!answered(&new));

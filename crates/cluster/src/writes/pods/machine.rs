@@ -2,7 +2,7 @@
 //!
 //! | An outage begins with | Its pods are marked | It ends when |
 //! | --- | --- | --- |
-//! | swimlet's Unknown | at once | the condition changes |
+//! | swimlet's Unknown | at once, or 15 s after a later election | the condition changes |
 //! | another writer's Unknown | while the judge finds the node unreachable | the condition changes |
 //! | a decision whose Node must wait | while the judge keeps confirming it | it is withdrawn, or the Node is Unknown |
 //!
@@ -35,7 +35,7 @@ pub const SPARED_FOR: Duration = Duration::from_secs(30);
 pub const NODE_READ_AGE_MAX: Duration = Duration::from_secs(2);
 /// The age from which an Unknown has outlasted a live kubelet's status loop and its slow request.
 const UNREVERTED_AFTER: Duration = Duration::from_secs(15);
-/// The age from which a mark may be older than a live kubelet's last chance to renew its Lease.
+/// The age of a mark from which its kubelet may have worked again for a whole heartbeat period.
 const OUTDATED_AFTER: Duration = Duration::from_secs(10);
 /// How long a Node's pods wait for the marks of other Nodes, which can take minutes behind a slow API server.
 const BACKLOG_WAIT: Duration = Duration::from_secs(30);
@@ -107,7 +107,7 @@ struct State {
 enum Lead {
     Unbroken,
     Lost,
-    /// This lasts, so that a flapping lead cannot postpone the pods for ever.
+    /// Later elections cause no further wait, so that they cannot postpone the pods for ever.
     Regained,
 }
 

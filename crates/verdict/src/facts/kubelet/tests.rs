@@ -154,11 +154,11 @@ fn a_kubelet_that_may_be_deaf_gets_the_time_to_renew_its_lease() {
 }
 
 #[test]
-fn only_a_kubelet_that_outlived_an_api_server_may_renew_while_deaf() {
+fn only_a_kubelet_that_outlived_an_api_server_may_renew_despite_stalled_watch() {
     let mut scene = Scene::new(|node| node.ask(96));
     scene.node.open_case(at(95));
     scene.node.read_lease(96, 0);
-    let may_renew = |scene: &Scene| kubelet(scene).may_renew_while_deaf;
+    let may_renew = |scene: &Scene| kubelet(scene).may_renew_despite_stalled_watch;
     assert!(!may_renew(&scene));
     let mut long_after = scene.clone();
     long_after.echoes.lose_api_server(at(50));

@@ -72,8 +72,8 @@ fn a_request_that_failed_is_no_chance_to_object() {
 }
 
 #[test]
-fn a_request_that_a_deaf_watch_may_hide_is_no_chance_to_object() {
-    let due = crash(|due| due.facts.kubelet.may_renew_while_deaf = true);
+fn a_request_that_a_stalled_watch_may_hide_is_no_chance_to_object() {
+    let due = crash(|due| due.facts.kubelet.may_renew_despite_stalled_watch = true);
     assert_eq!(due.chance(), Chance::AwaitsRenewal);
 }
 
