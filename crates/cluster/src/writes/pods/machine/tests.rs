@@ -126,6 +126,14 @@ fn after_an_election_the_pods_of_an_old_mark_wait_once_for_a_revert() {
 }
 
 #[test]
+fn pods_that_the_judge_confirms_do_not_wait_after_an_election() {
+    let mut marks = seeing(&marked_by_another());
+    assert_eq!(marks.due(now(0), false, 0).0, []);
+    marks.confirm_unreachable(at(60), &[node()]);
+    only_pass(&mut marks, now(60));
+}
+
+#[test]
 fn a_late_mark_of_a_replaced_node_is_ignored() {
     let mut marks = seeing(&marked());
     marks.node_removed(&node());
