@@ -39,6 +39,8 @@ pub(crate) struct EchoHealth {
     elected_at: Moment,
     /// Whether several reachable nodes leave their control requests unanswered.
     blocked: bool,
+    /// Whether control requests through Nodes fail, and none that was accepted is unanswered.
+    node_controls_fail: bool,
     /// The short waits count no earlier time: echoes were blocked, or this aggregator did not lead.
     trusted_from: Moment,
     /// The latest sign that an API server was lost.
@@ -141,6 +143,17 @@ impl EchoHealth {
 
     pub(crate) fn set_blocked(&mut self, blocked: bool) {
         self.blocked = blocked;
+    }
+
+    pub(crate) const fn node_controls_fail(&self) -> bool {
+        self.node_controls_fail
+    }
+
+    /// Reads the outcome of the requests through the Nodes that peers do not miss.
+    pub(crate) fn check_node_controls(&mut self, now: Moment, nodes: &Nodes) {
+        let reachable = || nodes.values().filter(|node| node.case.is_none());
+        self.node_controls_fail = reachable().any(|node| node.node_requests.is_denied(now))
+            && reachable().all(|node| node.node_requests.pending_since().is_none());
     }
 
     pub(crate) fn restart_silences(&mut self, now: Moment) {

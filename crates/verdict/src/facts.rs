@@ -55,6 +55,8 @@ pub(crate) struct Facts {
     pub(crate) others_live: bool,
     /// An API server was just lost, and an unreachable node has echoed.
     pub(crate) deaf_watches_are_likely: bool,
+    /// Control requests through Nodes fail, and none that was accepted is unanswered.
+    pub(crate) node_controls_fail: bool,
     /// Kubernetes' own detection is slow or off.
     pub(crate) is_only_detector: bool,
     /// A decision about the node is only reported, and its kubelet gets no requests.
@@ -118,6 +120,7 @@ impl View<'_> {
             extent: node.case.as_ref().map_or(Extent::One, Suspicion::extent),
             others_live: self.census.renewed > 0,
             deaf_watches_are_likely: self.echoes.deaf_watches_are_likely(now),
+            node_controls_fail: self.echoes.node_controls_fail(),
             is_only_detector: self.api.is_only_detector(),
             is_observed_without_requests: self.mode_without_requests.map(mode)
                 == Some(Mode::Observe),

@@ -99,9 +99,11 @@ fn unreachable(facts: &Facts) -> Option<Ruling> {
 /// never count as silent: a dead node may itself have served the webhook that denies the requests.
 ///
 /// A request through the Node goes first. If that is accepted and many nodes ignore it, only a control
-/// request can tell their failure from a stalled control plane.
+/// request can tell their failure from a stalled control plane, unless those fail too.
 fn silent_host(facts: &Facts) -> Option<Ruling> {
-    let awaits_control = facts.kubelet.node_try_age.is_some() && facts.extent == Extent::Many;
+    let awaits_control = facts.kubelet.node_try_age.is_some()
+        && facts.extent == Extent::Many
+        && !facts.node_controls_fail;
     let applies = facts.peers.sight == Sight::Silent
         && facts.peers.is_witnessed
         && facts.now.since(facts.peers.began) >= IN_TREE_GRACE

@@ -107,6 +107,7 @@ impl Facts {
             extent: Extent::One,
             others_live: false,
             deaf_watches_are_likely: false,
+            node_controls_fail: false,
             is_only_detector: false,
             is_observed_without_requests: false,
         }

@@ -68,6 +68,7 @@ impl Judge {
             return;
         }
         let now = self.now;
+        self.echoes.check_node_controls(now, &self.world.nodes);
         if let Some(control) = self.node_requester.next_control(&self.view()) {
             let node = &mut self.world.nodes[control];
             let is_sent = self.node_requester.send_control(now, node);

@@ -147,6 +147,8 @@ fn silent_host_lets_a_request_through_the_node_go_first() {
             |facts| facts.extent = Extent::Many,
         ],
     );
+    (facts.extent, facts.node_controls_fail) = (Extent::Many, true);
+    assert!(is_marked(&facts));
 }
 
 #[test]

@@ -96,6 +96,27 @@ fn a_control_request_needs_a_waiting_suspect_and_a_healthy_node() {
 }
 
 #[test]
+fn controls_count_as_failing_only_while_no_accepted_one_is_unanswered() {
+    let mut scene = without_leases();
+    scene.node_mut().ask_through_node(50);
+    scene.peer(1).node_requests.request(at(95));
+    scene.peer(1).node_requests.fail();
+    each_prevents(
+        &scene,
+        |scene| {
+            with(&scene.judge, Judge::request_through_nodes)
+                .echoes
+                .node_controls_fail()
+        },
+        &[
+            |scene| scene.peer(1).node_requests = NodeEchoTrack::default(),
+            |scene| scene.peer(1).miss(99),
+            |scene| scene.peer(2).ask_through_node(60),
+        ],
+    );
+}
+
+#[test]
 fn suspects_wait_for_a_backlog_unless_requests_fail_anyway() {
     let mut judge = without_leases().judge;
     judge.echoes = EchoHealth::default();
