@@ -169,7 +169,8 @@ impl KubeClient {
         let (decisions, task) = writer::task(context, marking, &stats.writer, deadlines);
         self.add("writer", task);
         let backlog = context.backlog.subscribe();
-        let task = pods::run(marking.clone(), backlog, stats.pods.clone());
+        let api = status.api.subscribe();
+        let task = pods::run(marking.clone(), backlog, api, stats.pods.clone());
         self.add("pod marker", task);
         let (regime, task) = regime::task(context);
         self.add("regime", task);

@@ -395,6 +395,9 @@ impl KubeClient {
         }
         let (reported, elector) = (&mut self.reported, &self.elector);
         let api = elector.api_health();
+        if let Some(health) = api {
+            self.pods.marks.set_api_health(now, health);
+        }
         let inputs = [
             api.and_then(|health| changed(&mut reported.api, health))
                 .map(Input::Api),

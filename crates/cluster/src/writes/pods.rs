@@ -34,6 +34,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use swimlet_verdict::ApiHealth;
 pub use swimlet_verdict::WAITING_POD_DELAY;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -76,6 +77,7 @@ pub struct PodStats {
 pub(crate) async fn run(
     context: Arc<MarkContext>,
     mut backlog: watch::Receiver<usize>,
+    mut api: watch::Receiver<Option<ApiHealth>>,
     stats: Arc<PodStats>,
 ) {
     let mut authority = context.authority.clone();
@@ -84,7 +86,13 @@ pub(crate) async fn run(
     loop {
         let nodes = *backlog.borrow_and_update();
         let leads = authority.leads();
-        let (due, wake) = context.query_pod_marks(|marks, now| marks.due(now, leads, nodes));
+        let health = *api.borrow_and_update();
+        let (due, wake) = context.query_pod_marks(|marks, now| {
+            if let Some(health) = health {
+                marks.set_api_health(now.moment, health);
+            }
+            marks.due(now, leads, nodes)
+        });
         for outage in due {
             passes.spawn(run_pass(Arc::clone(&context), Arc::clone(&stats), outage));
         }
@@ -92,6 +100,7 @@ pub(crate) async fn run(
             () = context.pod_marks.changed.notified() => {}
             () = authority.changed() => {}
             Ok(()) = backlog.changed() => {}
+            Ok(()) = api.changed() => {}
             Ok(()) = modes.changed() => {}
             () = sleep_until(wake.map(|wake| context.pod_marks.clock.instant(wake))) => {}
             // Passes are never aborted, so an error is a panic. Returning ends the process.

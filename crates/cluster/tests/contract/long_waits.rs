@@ -6,16 +6,17 @@ use k8s_openapi::api::core::v1::ServiceAccount;
 use kube::api::{Api, PostParams};
 use kube::config::AuthInfo;
 use serde_json::json;
-use swimlet_cluster::Mode;
+use swimlet_cluster::{HOLD_ANNOTATION, Mode};
 use swimlet_fixtures::kube_client::{Running, config, decision, until};
 use swimlet_standin::{Answer, Matcher, RequestRecord, StatusCode, Verb};
-use swimlet_verdict::{Decision, Input, Verdict, WatchHealth, WriteOutcome};
+use swimlet_verdict::{ApiHealth, Decision, Input, Verdict, WatchHealth, WriteOutcome};
 use temp_dir::TempDir;
+use tokio::time::{Instant, sleep};
 
 use super::server::Server;
 use super::support::{
-    Setup, USER_AGENT, dead_node, pod_marker_list, reached, ready_status, request_to, set_unknown,
-    short_lease, start, value,
+    Setup, USER_AGENT, annotate, dead_node, pod_marker_list, reached, ready_status, request_to,
+    set_unknown, short_lease, start, value,
 };
 
 /// The token in the pod's volume has expired, and the kubelet replaces it late.
@@ -132,6 +133,39 @@ pub(crate) async fn an_alive_verdict_delays_the_marking_of_pods(server: Server) 
     assert_eq!(ready_status(&client, "Pod", "web").await, "True");
     until("the delay has ended", async || value(&stats.nodes) == 1).await;
     assert_eq!(ready_status(&client, "Pod", "web").await, "False");
+}
+
+/// A kubelet that has recovered during the outage needs the time to revert the mark.
+pub(crate) async fn an_api_outage_delays_the_pods_of_an_old_mark(server: Server) {
+    let client = server.client().unwrap();
+    dead_node(&server, "a", &["web"]).await;
+    annotate(&client, "a", json!({HOLD_ANNOTATION: "disk swap"})).await;
+    set_unknown(&client, "a", "NodeUnreachableFromPeers").await;
+    let kube = start(&server, Mode::Enforce);
+    let handle = &kube.handle;
+    until("the pod is pending", async || {
+        handle.pods_pending().is_some_and(|nodes| nodes.len() == 1)
+    })
+    .await;
+    let our_calls = Matcher::any().user_agent(USER_AGENT);
+    server.answer_all(our_calls, Answer::internal_error());
+    until("the API server fails", async || {
+        handle.readiness().api == ApiHealth::Failing
+    })
+    .await;
+    sleep(Duration::from_secs(10)).await;
+    let outage_ended_at = Instant::now();
+    server.clear_answers();
+    until("the API server works", async || {
+        handle.readiness().api == ApiHealth::Working
+    })
+    .await;
+    annotate(&client, "a", json!({HOLD_ANNOTATION: null})).await;
+    until("the pod is marked", async || {
+        ready_status(&client, "Pod", "web").await == "False"
+    })
+    .await;
+    assert!(outage_ended_at.elapsed() >= Duration::from_secs(15));
 }
 
 /// A proxy may return an HTML page with any status code.

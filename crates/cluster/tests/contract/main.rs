@@ -77,6 +77,7 @@ const CASES: &[Case] = cases! {
         a_black_holed_connection_ends_leadership_and_makes_the_cache_stale,
         a_watch_from_a_future_version_causes_a_relist,
         an_alive_verdict_delays_the_marking_of_pods,
+        an_api_outage_delays_the_pods_of_an_old_mark,
         html_responses_end_leadership_and_writes_until_the_server_recovers,
     }
     request_semantics {

@@ -2,7 +2,7 @@
 //!
 //! | An outage begins with | Its pods are marked | It ends when |
 //! | --- | --- | --- |
-//! | swimlet's Unknown | at once, or 15 s after a later election | the condition changes |
+//! | swimlet's Unknown | at once, or 15 s after an API outage | the condition changes |
 //! | another writer's Unknown | while the judge finds the node unreachable | the condition changes |
 //! | a decision whose Node must wait | while the judge keeps confirming it | it is withdrawn, or the Node is Unknown |
 //!
@@ -17,11 +17,12 @@
 mod outage;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use swimlet_protocol::{Backoff, Moment, NodeName};
-use swimlet_verdict::{Decision, Mode, NodeRef, NodeSeen, NodeUid, Verdict};
+use swimlet_verdict::{ApiHealth, Decision, Mode, NodeRef, NodeSeen, NodeUid, Verdict};
 
 use self::outage::Cause;
 pub use self::outage::{Check, Outage};
@@ -80,6 +81,9 @@ pub struct PodMarks {
     running: usize,
     /// No pass begins before this time, because of a Retry-After.
     backoff_until: Option<Moment>,
+    api_fails_since: Option<Moment>,
+    /// The latest time in which this aggregator's API calls failed.
+    api_outage: Option<Range<Moment>>,
     seed: u64,
 }
 
@@ -95,20 +99,12 @@ struct State {
     /// When the node was last known to have failed; `None` while another writer's Unknown is unconfirmed.
     confirmed_at: Option<Moment>,
     spared_until: Option<Moment>,
+    /// Set only once, so that a flapping API server cannot postpone the pods for ever.
+    revert_awaited_until: Option<Moment>,
     /// Whether a list has shown a Ready pod. Another writer may have marked them all.
     had_ready_pods: bool,
     stage: Stage,
-    lead: Lead,
     backoff: Backoff,
-}
-
-/// Whether this aggregator has led throughout an outage.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Lead {
-    Unbroken,
-    Lost,
-    /// Later elections cause no further wait, so that they cannot postpone the pods for ever.
-    Regained,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -151,6 +147,21 @@ impl PodMarks {
     /// Records this aggregator's mark of a Node, so that its pods need not wait for the watch.
     pub fn node_marked(&mut self, now: Moment, node: &NodeRef, transition: Option<i64>) {
         self.begin(now, node, Cause::OwnMark { transition });
+        if let Some(state) = self.outages.get_mut(&node.uid) {
+            state.revert_awaited_until = None;
+        }
+    }
+
+    /// Records whether this aggregator's API calls succeed. A repeat changes nothing.
+    pub fn set_api_health(&mut self, now: Moment, health: ApiHealth) {
+        if health == ApiHealth::Failing {
+            self.api_fails_since.get_or_insert(now);
+        } else if let Some(failed_at) = self.api_fails_since.take() {
+            let api_outage = self.api_outage.insert(failed_at..now);
+            for state in self.outages.values_mut() {
+                state.await_revert(api_outage);
+            }
+        }
     }
 
     /// Records a decision that has passed the writer's checks, and whose Node must wait.
@@ -227,16 +238,20 @@ impl PodMarks {
         }
         self.seed = self.seed.wrapping_add(1);
         let node = node.clone();
-        let state = State {
+        let mut state = State {
             confirmed_at: (!matches!(cause, Cause::OtherWriter { .. })).then_some(now),
             outage: Outage { node, cause },
             seen_at: now,
             spared_until: None,
+            revert_awaited_until: None,
             had_ready_pods: false,
             stage: Stage::Waiting(now),
-            lead: Lead::Unbroken,
             backoff: Backoff::new(Duration::from_secs(1), Duration::from_secs(30), self.seed),
         };
+        // The watch may show a mark only after the outage that followed it.
+        if let Some(api_outage) = &self.api_outage {
+            state.await_revert(api_outage);
+        }
         self.outages.insert(state.outage.node.uid.clone(), state);
     }
 }
@@ -247,9 +262,6 @@ impl PodMarks {
     /// `backlog` of Nodes waits for the writer, only one pass runs, for an outage of 30 s or more.
     /// A leader that may not write still lists pods.
     pub fn due(&mut self, now: Now, leads: bool, backlog: usize) -> (Vec<Outage>, Option<Moment>) {
-        for state in self.outages.values_mut() {
-            state.track_lead(now.moment, leads);
-        }
         let mut passes = Vec::new();
         let mut wake = self.backoff_until.filter(|until| *until > now.moment);
         if !leads || wake.is_some() {
@@ -271,6 +283,7 @@ impl PodMarks {
                 Stage::Waiting(due) | Stage::Blocked(due) => due,
             };
             let due = due.max(state.seen_at + wait);
+            let due = due.max(state.revert_awaited_until.unwrap_or(due));
             if due > now.moment {
                 wake = Some(wake.map_or(due, |wake| wake.min(due)));
             } else {
@@ -376,21 +389,13 @@ impl State {
         self.confirmed_at.is_some() && self.stage != Stage::Done
     }
 
-    /// An API outage ends the lead, and keeps a kubelet that has recovered from reverting its mark. So
-    /// after an election, the pods of an old mark wait until a live kubelet has done that.
-    fn track_lead(&mut self, now: Moment, leads: bool) {
-        match (self.lead, leads) {
-            (Lead::Unbroken, false) => self.lead = Lead::Lost,
-            (Lead::Lost, true) => {
-                self.lead = Lead::Regained;
-                if let Stage::Waiting(due) | Stage::Blocked(due) = self.stage
-                    && self.outage.is_own_mark()
-                    && now.since(self.seen_at) >= OUTDATED_AFTER
-                {
-                    self.stage = Stage::Waiting(due.max(now + UNREVERTED_AFTER));
-                }
-            }
-            _ => {}
+    /// An API outage keeps a kubelet that has recovered from reverting its mark. So the pods of an old mark
+    /// wait until a live kubelet has done that.
+    fn await_revert(&mut self, api_outage: &Range<Moment>) {
+        let age = api_outage.end.since(self.seen_at.min(api_outage.start));
+        let until = api_outage.end + UNREVERTED_AFTER;
+        if self.outage.is_own_mark() && age >= OUTDATED_AFTER && self.seen_at < until {
+            self.revert_awaited_until.get_or_insert(until);
         }
     }
 
@@ -400,7 +405,7 @@ impl State {
         now.may_act
             && !node.is_on_hold
             && self.confirmed_at.is_some_and(still_counts)
-            && self.spared_until.is_none_or(|until| now.moment >= until)
+            && self.spared_until.max(self.revert_awaited_until) <= Some(now.moment)
             && (now.mode_of)(&self.outage.node.name) == Mode::Enforce
     }
 }

@@ -110,25 +110,57 @@ fn a_lasting_backlog_of_the_writer_leaves_room_for_one_pass() {
     assert_eq!(passes(&mut marks, now(30)).len(), 2);
 }
 
+fn lose_api(marks: &mut PodMarks, from: u64, to: u64) {
+    marks.set_api_health(at(from), ApiHealth::Failing);
+    marks.set_api_health(at(to), ApiHealth::Failing);
+    marks.set_api_health(at(to), ApiHealth::Working);
+}
+
 #[test]
-fn after_an_election_the_pods_of_an_old_mark_wait_once_for_a_revert() {
-    let elected_at = |seconds| {
-        let mut marks = seeing(&marked());
-        assert_eq!(marks.due(now(0), false, 0).0, []);
-        let (passes, wake) = marks.due(now(seconds), true, 0);
-        (marks, passes.len(), wake)
-    };
-    assert_eq!(elected_at(9).1, 1);
-    let (mut marks, passes, wake) = elected_at(10);
-    assert_eq!((passes, wake), (0, Some(at(25))));
-    assert_eq!(marks.due(now(20), false, 0).0, []);
+fn after_an_api_outage_the_pods_of_an_old_mark_wait_once_for_a_revert() {
+    let mut young = seeing(&marked());
+    lose_api(&mut young, 5, 9);
+    only_pass(&mut young, now(9));
+
+    let mut marks = seeing(&marked());
+    lose_api(&mut marks, 5, 10);
+    assert_eq!(marks.due(now(10), true, 0), (vec![], Some(at(25))));
+    lose_api(&mut marks, 12, 24);
     only_pass(&mut marks, now(25));
 }
 
 #[test]
-fn pods_that_the_judge_confirms_do_not_wait_after_an_election() {
+fn an_api_outage_stops_the_patches_of_a_running_pass() {
+    let mut marks = seeing(&marked());
+    let pass = only_pass(&mut marks, now(0));
+    lose_api(&mut marks, 1, 10);
+    assert!(!marks.may_mark(now(24), &pass));
+    assert!(marks.may_mark(now(25), &pass));
+}
+
+#[test]
+fn a_mark_that_appears_after_an_api_outage_waits_unless_this_aggregator_has_just_made_it() {
+    let mut marks = seeing(&fresh());
+    lose_api(&mut marks, 0, 10);
+    marks.node_updated(at(11), &marked());
+    assert_eq!(marks.due(now(11), true, 0), (vec![], Some(at(25))));
+    marks.node_marked(at(11), &node(), Some(1));
+    only_pass(&mut marks, now(11));
+}
+
+#[test]
+fn an_api_outage_long_before_a_mark_does_not_use_up_its_wait() {
+    let mut marks = seeing(&fresh());
+    lose_api(&mut marks, 0, 10);
+    marks.node_updated(at(25), &marked());
+    lose_api(&mut marks, 30, 40);
+    assert_eq!(marks.due(now(40), true, 0), (vec![], Some(at(55))));
+}
+
+#[test]
+fn pods_that_the_judge_confirms_do_not_wait_after_an_api_outage() {
     let mut marks = seeing(&marked_by_another());
-    assert_eq!(marks.due(now(0), false, 0).0, []);
+    lose_api(&mut marks, 0, 60);
     marks.confirm_unreachable(at(60), &[node()]);
     only_pass(&mut marks, now(60));
 }
