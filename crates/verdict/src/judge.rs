@@ -485,6 +485,7 @@ impl Judge {
             switches: self.switches,
             mode_without_requests: self.mode_without_requests,
             world: &self.world,
+            own_host: self.world.aggregator_host(self.config.me),
             census: &self.census,
             echoes: &self.echoes,
             breakers: &self.breakers,

@@ -1,6 +1,6 @@
 //! Read-only access to the evidence about the whole cluster, at one moment.
 
-use swimlet_protocol::Moment;
+use swimlet_protocol::{Moment, NodeName};
 
 use crate::api::Api;
 use crate::breakers::Breakers;
@@ -19,6 +19,8 @@ pub(crate) struct View<'a> {
     pub(crate) now: Moment,
     pub(crate) switches: Switches,
     pub(crate) world: &'a World,
+    /// The Node that this aggregator runs on.
+    pub(crate) own_host: Option<&'a NodeName>,
     pub(crate) census: &'a Census,
     pub(crate) api: &'a Api,
     pub(crate) echoes: &'a EchoHealth,
@@ -35,6 +37,11 @@ impl View<'_> {
     /// aggregators' hosts.
     pub(crate) const fn verifies(&self, case: &Suspicion) -> bool {
         self.switches.verification && (self.leadership.is_leader() || case.hosts_aggregator())
+    }
+
+    /// Whether this aggregator runs on the node. That host is up, whatever its peers find.
+    pub(crate) fn runs_on(&self, node: &Node) -> bool {
+        self.own_host == Some(node.name())
     }
 
     /// Whether most of the cluster has answered since `began`, and does now.

@@ -155,9 +155,13 @@ impl World {
         self.nodes.by_key(member).or_else(host)
     }
 
+    pub(crate) fn aggregator_host(&self, key: MemberKey) -> Option<&NodeName> {
+        self.aggregators.get(&key)?.host.as_ref()
+    }
+
     /// The hosts of the other aggregators, except the host of `me`.
     pub(crate) fn other_aggregator_hosts(&self, me: MemberKey) -> impl Iterator<Item = &NodeName> {
-        let own = self.aggregators.get(&me).and_then(|me| me.host.as_ref());
+        let own = self.aggregator_host(me);
         let hosts = self
             .aggregators
             .values()

@@ -184,6 +184,7 @@ impl View<'_> {
         let timeout = node.threshold(self.now) + UNVERIFIABLE_AFTER;
         match node.objections.cut_off() {
             Some(how) => Sight::Refuted(how),
+            None if self.runs_on(node) => Sight::Unverifiable,
             None if rounds < ROUNDS_MIN && self.now.since(since) >= timeout => Sight::Unverifiable,
             None => Sight::Silent,
         }

@@ -25,7 +25,7 @@ pub(crate) struct Doubt {
     pub(crate) failed_at: Option<Moment>,
     /// Since when the kubelet is known not to have worked. The grace period starts here.
     pub(crate) failing_since: Moment,
-    /// The host has sent a packet recently, and since the proof ended.
+    /// The host has sent a packet recently, and since the proof ended, or it runs this aggregator.
     pub(crate) host_answers: bool,
 }
 
@@ -70,7 +70,7 @@ impl View<'_> {
         let since = ended.max(self.watched_since(node));
         debug_assert!(since <= self.now, "the proof has not ended");
         let recently = (since + ECHO_WITHIN).max(self.now.before(HEARD_WITHIN));
-        let host_answers = node.contact.packet_at().is_after(recently);
+        let host_answers = node.contact.packet_at().is_after(recently) || self.runs_on(node);
         // A check can fail for other reasons, so the unanswered request dates the kubelet's failure.
         let through_pod = node.pod_request_since();
         let asked_at = through_pod

@@ -1,4 +1,4 @@
-use swimlet_protocol::MemberKey;
+use swimlet_protocol::{MemberKey, NodeName};
 
 use super::*;
 use crate::WriteOutcome;
@@ -18,6 +18,7 @@ pub(crate) struct Scene {
     pub(crate) api: Api,
     pub(crate) echoes: EchoHealth,
     pub(crate) breakers: Breakers,
+    pub(crate) own_host: Option<NodeName>,
     leadership: Leadership,
 }
 
@@ -38,6 +39,7 @@ impl Scene {
             api: with(&Api::new(at(0)), |api| api.finish_list(at(0))),
             echoes,
             breakers: Breakers::new(at(0)),
+            own_host: None,
             leadership: Leadership::new(MemberKey(99)),
         }
     }
@@ -47,6 +49,7 @@ impl Scene {
             now: at(100),
             switches: Switches::default(),
             world: &self.world,
+            own_host: self.own_host.as_ref(),
             census: &self.census,
             api: &self.api,
             echoes: &self.echoes,
@@ -107,4 +110,14 @@ fn an_agent_that_answers_again_counts_as_stopped_for_the_grace_period() {
         scene.node.lost_agent_and_kubelet_at = Some(at(lost));
         assert_eq!(scene.facts().has_agent_stopped, has_stopped);
     }
+}
+
+#[test]
+fn the_host_of_this_aggregator_is_never_silent() {
+    let mut scene = Scene::new(|node| node.verify(96, &[SILENCE; 3]));
+    let seen = |facts: Facts| (facts.peers.sight, facts.doubt.unwrap().host_answers);
+    scene.own_host = Some(scene.peer(1).name().clone());
+    assert_eq!(seen(scene.facts()), (Sight::Silent, false));
+    scene.own_host = Some(scene.node.name().clone());
+    assert_eq!(seen(scene.facts()), (Sight::Unverifiable, true));
 }
