@@ -67,6 +67,8 @@ pub(crate) struct Node {
     pub(crate) has_shared_a_cause: bool,
     /// When peers last found both its agent and its kubelet gone.
     pub(crate) lost_agent_and_kubelet_at: Option<Moment>,
+    /// When the latest case was opened, unless the agent had left gracefully.
+    pub(crate) agent_vanished_at: Option<Moment>,
     last: LastVerdict,
 }
 
@@ -115,6 +117,7 @@ impl Node {
             doubted_since: None,
             has_shared_a_cause: false,
             lost_agent_and_kubelet_at: None,
+            agent_vanished_at: None,
             last: LastVerdict {
                 verdict,
                 rule,
@@ -181,6 +184,7 @@ impl Node {
     pub(crate) fn open_case(&mut self, now: Moment) -> &mut Suspicion {
         if self.case.is_none() {
             self.heartbeats.reset_baseline();
+            self.agent_vanished_at = (!self.contact.has_left()).then_some(now);
         }
         self.case.get_or_insert_with(|| Suspicion::new(now))
     }

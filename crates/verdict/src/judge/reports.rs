@@ -162,6 +162,10 @@ impl Judge {
                 }
                 if heard_age.is_none() {
                     node.proof.record_restart(self.now);
+                    // The host may have rebooted before its failure was confirmed.
+                    if let Some(at) = node.agent_vanished_at.filter(|_| node.control_plane) {
+                        self.echoes.lose_api_server(at);
+                    }
                 }
             }
             MemberChange::Left if !node.contact.has_left() && node.contact.is_known() => {

@@ -219,6 +219,29 @@ fn an_outage_or_a_deleted_control_plane_node_is_a_lost_api_server() {
 }
 
 #[test]
+fn a_control_plane_agent_that_vanishes_and_restarts_may_have_lost_its_api_server() {
+    let mut scene = crash();
+    scene.peer(1).control_plane = true;
+    scene.peer(1).open_case(at(95));
+    each_prevents(
+        &scene,
+        |scene| {
+            let judge = with(&scene.judge, |judge| {
+                judge.on_heard(MemberKey(1), Duration::ZERO);
+                judge.on_member(MemberKey(1), Joined, false, None, None);
+            });
+            judge.echoes.api_server_lost_at() == Some(at(95))
+        },
+        &[
+            |scene| scene.peer(1).control_plane = false,
+            |scene| {
+                scene.judge.on_member(MemberKey(1), Left, false, None, None);
+            },
+        ],
+    );
+}
+
+#[test]
 fn a_slow_echo_times_the_api_server_only_if_its_node_was_up_and_bound_to_answer() {
     let mut scene = crash();
     scene.peer(1).ask(96);
