@@ -87,6 +87,11 @@ impl Injector {
                 .targets
                 .draw(machines.env, machines.api, target, &mut rng);
         }
+        if matches!(it.fault, Fault::Hold { .. }) {
+            // A host that has not registered yet has no Node to annotate.
+            let store = machines.api.store();
+            it.nodes.retain(|node| store.get(*node).is_some());
+        }
         let Injected {
             fault,
             lasts,
