@@ -18,8 +18,6 @@ pub(crate) struct Leadership {
     elected_at: Option<Moment>,
     /// Since when this leader has seen only a minority of the nodes.
     minority_since: Option<Moment>,
-    /// Whether it has seen a majority since it became the leader.
-    led_majority: bool,
     /// Whether it has stepped down because it heard no other aggregator; once per minority.
     was_isolated: bool,
     /// When it last stepped down, for any reason.
@@ -41,7 +39,6 @@ impl Leadership {
             me,
             elected_at: None,
             minority_since: None,
-            led_majority: false,
             was_isolated: false,
             stepped_down_at: None,
             peer_views: BTreeMap::new(),
@@ -73,7 +70,6 @@ impl Leadership {
         let changes = leads != self.is_leader();
         if changes {
             self.elected_at = leads.then_some(now);
-            self.led_majority = false;
             self.minority_since = None;
         }
         changes
@@ -119,11 +115,10 @@ impl Leadership {
     }
 
     /// Returns the reason to step down now, if the leader has seen a minority for long enough and
-    /// another aggregator may see more.
+    /// another aggregator may see a majority.
     ///
-    /// If none sees more, a failover would only lose time: half of the nodes may really be dead.
-    /// A leader that was elected in a minority gives way only to a majority. Views differ by a restarting
-    /// agent all the time, and a series of failovers would never let a wait end.
+    /// A failover to another minority would only lose time: half of the nodes may really be dead, and the
+    /// successor's waits begin again.
     pub(crate) fn check_step_down(
         &mut self,
         now: Moment,
@@ -134,7 +129,6 @@ impl Leadership {
     ) -> Option<StepDownReason> {
         if mine.of == 0 || mine.is_majority() {
             self.minority_since = None;
-            self.led_majority |= mine.is_majority();
             self.was_isolated = false;
             return None;
         }
@@ -148,8 +142,7 @@ impl Leadership {
             return None;
         }
         let better = self.better_view(now, mine);
-        let reason = if let Some(other) = better.filter(|it| self.led_majority || it.is_majority())
-        {
+        let reason = if let Some(other) = better.filter(|other| other.is_majority()) {
             StepDownReason::AnotherSeesMore { mine, other }
         } else if !others_are_dead && !self.was_isolated && self.is_isolated(now, world) {
             self.was_isolated = true;

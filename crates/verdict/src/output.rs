@@ -93,7 +93,7 @@ pub struct Ask {
 /// Why a leader releases its Lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StepDownReason {
-    /// It sees half of the nodes or fewer, and another aggregator sees more.
+    /// It sees half of the nodes or fewer, and another aggregator sees a majority.
     AnotherSeesMore {
         /// The share of nodes that this aggregator sees alive.
         mine: SeenShare,

@@ -136,15 +136,11 @@ fn only_a_warmed_up_leader_steps_down_and_only_after_a_lasting_minority() {
 }
 
 #[test]
-fn a_leader_that_was_elected_in_a_minority_steps_down_only_for_a_majority() {
-    each_causes(
-        &with(&minority_leader(), |scene| scene.peer_sees(95, 5)),
-        Scene::steps_down,
-        &[
-            |scene| scene.peer_sees(95, 6),
-            |scene| scene.see_majority(80),
-        ],
-    );
+fn a_leader_steps_down_only_for_a_majority() {
+    let mut scene = minority_leader();
+    scene.see_majority(80);
+    scene.peer_sees(95, 5);
+    each_causes(&scene, Scene::steps_down, &[|scene| scene.peer_sees(95, 6)]);
 }
 
 #[test]
