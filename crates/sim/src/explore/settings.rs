@@ -41,8 +41,8 @@ pub fn generate_file(seed: u64) -> ScenarioFile {
             .push(setting(&mut rng, &file.scenario, feature));
     }
     if rng.one_in(2) {
-        // About the chart's request for each node, or twice that.
-        let millicores = 10.max(file.scenario.topology.nodes / 4) * rng.pick(&[1, 2]);
+        // A little more than a mass failure keeps busy, or twice that. With less, a leader's queue never drains.
+        let millicores = 10.max(file.scenario.topology.nodes / 3) * rng.pick(&[1, 2]);
         let limit =
             NonZeroU32::new(millicores).map(|millicores| Feature::AggregatorCpu { millicores });
         file.settings.extend(limit.map(Setting::new));
