@@ -3,7 +3,7 @@
 use swimlet_protocol::Moment;
 
 use super::Judge;
-use crate::facts::{Disruptions, Facts, Limits};
+use crate::facts::{Disruptions, Facts, Limits, Sight};
 use crate::rules::holds::{self, Chance, Quorum};
 use crate::rules::{self, Ruling};
 use crate::state::{Node, Write, WriteState};
@@ -120,8 +120,9 @@ impl Judge {
 /// There is one decision at a time. After a refused write, an agent's report must be newer than the
 /// refusal.
 fn may_decide(node: &Node, facts: &Facts, mark: Ruling) -> bool {
-    let has_news =
-        |since| mark.agent(facts) != Agent::Answers || node.contact.heard_at().is_after(since);
+    let agent_reports =
+        facts.peers.sight == Sight::AgentAnswers && mark.agent(facts) == Agent::Answers;
+    let has_news = |since| !agent_reports || node.contact.heard_at().is_after(since);
     node.marks.write().is_none_or(|Write { at, state, .. }| {
         matches!(state, WriteState::RetryAt(from) if facts.now >= from && has_news(at))
     })

@@ -195,7 +195,11 @@ fn a_refused_write_is_not_repeated_at_once_or_on_an_old_report() {
     each_causes(
         &scene,
         Scene::is_open,
-        &[|scene| scene.node_mut().contact.hear(at(101))],
+        &[
+            |scene| scene.node_mut().contact.hear(at(101)),
+            // No report will ever come.
+            |scene| scene.facts.peers.sight = Sight::NoAgent,
+        ],
     );
 }
 
