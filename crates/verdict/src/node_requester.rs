@@ -100,9 +100,10 @@ fn needs_control(view: &View<'_>, node: &Node) -> bool {
     let Some(asked_at) = node.node_requests.open_since() else {
         return false;
     };
-    // The pod was asked first, and has control requests of its own.
-    let pod_decides =
-        view.can_ask(node) && node.pod_request_since().is_some_and(|at| at < asked_at);
+    // The pod was asked first, and has control requests of its own. A late echo does not show that they still work.
+    let pod_decides = view.can_ask(node)
+        && view.echoes.slowest(view.now).is_zero()
+        && node.pod_request_since().is_some_and(|at| at < asked_at);
     let is_unproven = node.node_requests.unproven_minor().is_some();
     let is_due = |since| {
         let due = view.node_control_due(node, since);

@@ -1,6 +1,7 @@
 use swimlet_protocol::MemberKey;
 
 use super::*;
+use crate::echo::Echo;
 use crate::facts::tests::Scene;
 use crate::request::NodeRoute;
 use crate::tests::{REFUSAL, SILENCE, TLS, at, each_causes, each_prevents, node, queued};
@@ -226,6 +227,10 @@ fn no_node_control_is_sent_for_a_kubelet_whose_working_pod_was_asked_first() {
         awaits_control,
         &[
             |scene| scene.echoes = Default::default(),
+            |scene| {
+                let (asked_at, seen_at) = (at(60), at(100));
+                scene.echoes.confirm(Echo { asked_at, seen_at });
+            },
             |scene| {
                 scene.node.requests = Default::default();
                 scene.node.ask(71);
