@@ -301,6 +301,8 @@ pub const AGENT_MEMORY: Duration = Duration::from_secs(24 * 3600);
 pub const ALL_LEFT_SHARE: Percent = Percent::constant(50);
 /// The window in which graceful leaves are counted to detect an uninstall.
 pub const ALL_LEFT_WITHIN: Duration = Duration::from_secs(300);
+/// The time in which a dead leader is replaced: its Lease of 10 s, and three slow calls.
+pub(crate) const LEADER_REPLACED_WITHIN: Duration = Duration::from_secs(20);
 /// How long a leader must see only a minority of the nodes before it steps down.
 pub const STEP_DOWN_AFTER: Duration = Duration::from_secs(10);
 /// How long the judge remembers an aggregator that the mesh lost, which may be leading the larger

@@ -60,6 +60,10 @@ impl Leadership {
         self.holder_host = host;
     }
 
+    pub(crate) const fn holder_host(&self) -> Option<&NodeName> {
+        self.holder_host.as_ref()
+    }
+
     /// Whether this aggregator would act on the node's failure: by a mark, or by replacing the leader.
     pub(crate) fn acts_on(&self, node: &NodeName) -> bool {
         self.is_leader() || self.holder_host.as_ref().is_none_or(|host| host == node)

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use swimlet_protocol::{MemberKey, Moment, NodeName};
 
+use crate::constants::LEADER_REPLACED_WITHIN;
 use crate::facts::Sight;
 use crate::outbox::Outbox;
 use crate::output::Output;
@@ -71,6 +72,15 @@ impl Takeover {
             self.reported = silent;
         }
     }
+}
+
+/// Whether the leader keeps its Lease although peers find its host silent. That host is a live suspect, and
+/// only its leader has seen the others echo.
+pub(crate) fn leads_from_silent_host(view: &View<'_>) -> bool {
+    let host = view.leadership.holder_host();
+    let host = host.and_then(|name| view.world.nodes.get(name));
+    let since = host.and_then(|node| Some(view.after_outages(node, view.silence_began(node)?)));
+    view.api.works() && since.is_some_and(|since| view.now.since(since) >= LEADER_REPLACED_WITHIN)
 }
 
 /// Whether the node's own failure can explain an election or an API outage, so that neither delays

@@ -204,6 +204,31 @@ fn a_refused_write_is_not_repeated_at_once_or_on_an_old_report() {
 }
 
 #[test]
+fn a_leader_that_outlasts_its_hosts_silence_is_a_live_suspect() {
+    let mut scene = with(&crash(), Scene::step_down);
+    scene.judge.echoes.lose_api_server(at(110));
+    let host = scene.node().name().clone();
+    scene.judge.set_leader_host(Some(host));
+    scene.judge.now = at(116);
+    each_prevents(
+        &scene,
+        |scene| {
+            let judge = with(&scene.judge, Judge::tick);
+            judge.echoes.deaf_watches_are_likely(judge.now)
+        },
+        &[
+            |scene| scene.judge.now = at(115),
+            |scene| scene.judge.set_leader_host(None),
+            Scene::lose_api,
+            |scene| {
+                scene.lose_api();
+                scene.judge.api.set_health(at(99), ApiHealth::Working);
+            },
+        ],
+    );
+}
+
+#[test]
 fn a_mass_failure_does_not_wait_for_a_witness_from_a_dead_zone() {
     let mut scene = crash();
     (scene.facts.extent, scene.judge.census.several_zones) = (Extent::Many, true);

@@ -14,6 +14,7 @@ use crate::output::{Notice, Output};
 use crate::requester;
 use crate::state::Node;
 use crate::suspicion::{Extent, Suspicion};
+use crate::takeover::leads_from_silent_host;
 use crate::time::Happened;
 use crate::verdict::Verdict;
 use crate::verifiers::rotate;
@@ -225,6 +226,9 @@ impl Judge {
         self.requester
             .check_controls(now, &self.world.nodes, &mut self.echoes);
         self.echoes.check_control_plane(now, &self.world.nodes);
+        if leads_from_silent_host(&self.view()) {
+            self.echoes.note_live_suspect(now, true);
+        }
         if self.leadership.is_leader() && !self.breakers.is_paused() && self.api.works() {
             for _ in 0..CONTROL_BURST {
                 let Some(control) = self.requester.next_control(&self.view()) else {
