@@ -7,6 +7,7 @@
 //! clock and sending a write. The write's resourceVersion precondition covers that case.
 
 pub(crate) mod authority;
+mod outages;
 mod pause;
 mod standalone;
 pub mod state;

@@ -48,6 +48,8 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use swimlet_protocol::Moment;
 
+use super::outages::Outages;
+
 /// The election's durations.
 ///
 /// client-go's defaults are 15 s / 10 s / 2 s. No node is marked while there is no leader, so these
@@ -133,6 +135,7 @@ pub struct Election {
     releases_left: u8,
     conflicts: u8,
     next_try: Moment,
+    outages: Outages,
 }
 
 #[derive(Debug)]
@@ -196,6 +199,7 @@ impl Election {
             releases_left: 0,
             conflicts: 0,
             next_try: now,
+            outages: Outages::default(),
         }
     }
 
@@ -255,7 +259,10 @@ impl Election {
     }
 
     /// Handles the result of a call that was sent at `sent`.
+    ///
+    /// A holder whose calls fail again and again steps down, because another candidate may have a better path.
     pub fn handle(&mut self, sent: Moment, now: Moment, action: Action, seen: Seen) {
+        let flaps = (self.outages).ends_flap(now, !matches!(seen, Seen::Failed { .. }));
         match action {
             Action::Read => self.handle_read(now, seen),
             Action::Create | Action::Acquire | Action::Renew => {
@@ -263,6 +270,9 @@ impl Election {
             }
             Action::Release => self.handle_release(now, seen),
             Action::Sleep(_) | Action::Stopped => {}
+        }
+        if flaps && self.is_holder() {
+            self.step_down(now);
         }
     }
 
@@ -410,12 +420,15 @@ impl Election {
     }
 
     fn resign(&mut self, now: Moment) {
-        // The record can name this candidate although its leadership has expired.
-        let ours = self.record().is_some_and(|record| record.holder == self.me);
-        if self.leads_until.take().is_some() || ours {
+        if self.leads_until.take().is_some() || self.is_holder() {
             self.releases_left = RELEASE_TRIES;
             self.next_try = now;
         }
+    }
+
+    /// Whether the record names this candidate, whose leadership may have expired.
+    fn is_holder(&self) -> bool {
+        self.record().is_some_and(|record| record.holder == self.me)
     }
 
     fn may_run(&self, now: Moment) -> bool {

@@ -340,6 +340,23 @@ fn a_leader_that_steps_down_is_replaced_by_another_candidate() {
 }
 
 #[test]
+fn a_leader_steps_down_after_its_third_outage_in_two_minutes() {
+    for (pause, is_replaced) in [(30, true), (60, false)] {
+        let mut simulation = Simulation::new(3, 1);
+        simulation.run(Duration::from_secs(20));
+        let leader = simulation.leader().unwrap();
+        for _ in 0..3 {
+            assert_eq!(simulation.leader(), Some(leader));
+            simulation.processes[leader].cut_off = true;
+            simulation.run(Duration::from_secs(2));
+            simulation.processes[leader].cut_off = false;
+            simulation.run(Duration::from_secs(pause));
+        }
+        assert_eq!(simulation.leader().unwrap() != leader, is_replaced);
+    }
+}
+
+#[test]
 fn a_single_candidate_leads_again_after_stepping_down() {
     let mut simulation = Simulation::new(1, 1);
     simulation.run(Duration::from_secs(20));
