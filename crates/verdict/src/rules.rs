@@ -24,7 +24,7 @@ pub(crate) mod holds;
 
 use swimlet_protocol::Moment;
 
-use crate::constants::{AGENT_MISSING_AFTER, ECHO_FLOOR, IN_TREE_GRACE, RENEWAL_SEEN_WITHIN};
+use crate::constants::{AGENT_MISSING_AFTER, IN_TREE_GRACE, RENEWAL_SEEN_WITHIN};
 use crate::evidence::Weakness;
 use crate::facts::{Doubt, Facts, Request, Sight};
 use crate::state::CutOff;
@@ -129,7 +129,7 @@ fn no_proof_of_life(facts: &Facts) -> Option<Ruling> {
     } else if doubt.host_answers {
         // Unless a check had already failed, the kubelet may have worked until its echo was due.
         let had_failed = doubt.failed_at.is_some_and(|at| at <= began);
-        let grace = IN_TREE_GRACE + ECHO_FLOOR * u32::from(!had_failed);
+        let grace = IN_TREE_GRACE + facts.kubelet.echo_due_after * u32::from(!had_failed);
         // A kubelet that is not Ready may have stopped syncing pods, so its missing echo says little.
         let silence_counts = facts.is_ready || doubt.failed_at.is_some();
         facts.now.since(began) >= grace && (facts.is_unknown || (silence_counts && is_silent))

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use swimlet_protocol::Moment;
 
-use crate::constants::{ECHO_FLOOR, IN_TREE_GRACE, NOTICED_TOGETHER_WITHIN, RENEWAL_SEEN_WITHIN};
+use crate::constants::{
+    ECHO_FLOOR, IN_TREE_GRACE, NOTICED_TOGETHER_WITHIN, RENEWAL_SEEN_WITHIN, STATUS_LOOP,
+};
 use crate::state::Node;
 use crate::time::{Happened, latest};
 use crate::view::View;
@@ -41,6 +43,8 @@ pub(crate) struct Kubelet {
     pub(crate) is_sample_unanswered: bool,
     /// It would be bound to echo a request through its pod, and other kubelets are echoing.
     pub(crate) can_be_asked_now: bool,
+    /// How long it may have worked after a request without its echo arriving: 1.5 s, or up to 10 s while echoes are slow.
+    pub(crate) echo_due_after: Duration,
     /// For how long the accepted request has brought no echo, or else requests have failed.
     pub(crate) latest_try_age: Duration,
     /// For how long requests have brought no echo, whether they were accepted or not.
@@ -121,6 +125,7 @@ impl View<'_> {
                 && self.awaits_renewal(node),
             is_sample_unanswered: sample_is_silent || self.echoes.sample_unanswered(node).is_some(),
             can_be_asked_now: self.can_ask(node),
+            echo_due_after: self.echoes.slowest(now).clamp(ECHO_FLOOR, STATUS_LOOP),
             latest_try_age: age(requests.tried_since()),
             first_try_age: age(requests.first_tried()),
             node_try_age: self.node_try_age(node),

@@ -152,6 +152,18 @@ fn silent_host_lets_a_request_through_the_node_go_first() {
 }
 
 #[test]
+fn without_a_failed_check_the_grace_period_begins_when_the_echo_was_due() {
+    let mut facts = Facts::cut_off_from_api();
+    (facts.now, facts.doubt_mut().failed_at) = (at(103), None);
+    facts.kubelet.echo_due_after = secs(3);
+    each_prevents(
+        &facts,
+        is_marked,
+        &[|facts| facts.kubelet.echo_due_after = secs(4)],
+    );
+}
+
+#[test]
 fn a_host_that_answers_needs_the_grace_period_and_a_silent_kubelet() {
     each_prevents(
         &Facts::cut_off_from_api(),

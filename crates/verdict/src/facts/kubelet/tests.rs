@@ -1,5 +1,6 @@
 use super::*;
 use crate::LeaseRead;
+use crate::echo::Echo;
 use crate::facts::tests::Scene;
 use crate::tests::{SILENCE, at, each_causes, each_prevents, secs};
 
@@ -201,9 +202,7 @@ fn no_wait_ends_before_twice_the_slowest_recent_echo() {
     let mut scene = Scene::new(|node| node.ask(54));
     for (took, has_ended) in [(23, true), (24, false)] {
         let (asked_at, seen_at) = (at(100 - took), at(100));
-        scene
-            .echoes
-            .confirm(crate::echo::Echo { asked_at, seen_at });
+        scene.echoes.confirm(Echo { asked_at, seen_at });
         assert_eq!(ended_waits(&scene), [has_ended; 4]);
         assert_eq!(kubelet(&scene).left_request_unanswered, has_ended);
     }
@@ -248,4 +247,14 @@ fn either_missed_renewals_or_an_ignored_request_make_a_kubelet_silent() {
             |scene| scene.node.ask(54),
         ],
     );
+}
+
+#[test]
+fn an_echo_is_due_when_the_slowest_recent_one_was_within_limits() {
+    for (took, due_after) in [(0, ECHO_FLOOR), (3, secs(3)), (40, STATUS_LOOP)] {
+        let mut scene = Scene::new(Node::add_pod);
+        let (asked_at, seen_at) = (at(100 - took), at(100));
+        scene.echoes.confirm(Echo { asked_at, seen_at });
+        assert_eq!(scene.facts().kubelet.echo_due_after, due_after);
+    }
 }
