@@ -238,6 +238,7 @@ impl Kubelets {
         kubelet.denied_until.take();
         kubelet.state = KubeletState::Running;
         kubelet.report_due = env.now();
+        kubelet.watch.open(env.now());
         self.schedule(env, node, KubeletTask::ReportStatus, FIRST_REPORT);
         let lease = env.topology().lease.duration();
         if !lease.is_zero() {

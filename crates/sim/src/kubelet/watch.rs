@@ -34,6 +34,11 @@ impl PodWatch {
         self.faults.set(on);
     }
 
+    /// A kubelet that starts has no old connection.
+    pub(super) fn open(&mut self, now: Moment) {
+        self.outage_until = self.outage_until.min(now);
+    }
+
     pub(super) fn lose_server(&mut self, lost_at: Moment, net: &mut Net) {
         let until = lost_at + RECONNECT_MIN + net.random(RECONNECT_SPREAD);
         self.outage_until = self.outage_until.max(until);
