@@ -12,6 +12,7 @@ use swimlet_protocol::Moment;
 
 use crate::env::Env;
 use crate::record::NodeId;
+use crate::truth::held_throughout;
 
 /// What a connection is for. The real client has a pool for each.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,7 +29,7 @@ pub(super) enum Status {
     Open,
     /// The attempt that wins the race begins at this time.
     OpensAt(Moment),
-    /// Its server lost power at this time.
+    /// Its server was lost at this time.
     SilentSince(Moment),
 }
 
@@ -67,9 +68,7 @@ impl Connections {
     pub(super) fn status(&mut self, env: &Env, now: Moment, pool: Pool) -> Status {
         let connection = self.by_pool.entry(pool);
         let connection = connection.or_insert_with(|| dial(env, now, &mut self.rng));
-        let is_dead = connection
-            .server
-            .is_some_and(|server| !env.hosts.has_power(server));
+        let is_dead = connection.server.is_some_and(|server| is_lost(env, server));
         connection.status = match connection.status {
             silent @ Status::SilentSince(_) => silent,
             _ if is_dead => Status::SilentSince(now),
@@ -90,9 +89,16 @@ impl Connections {
     }
 }
 
+/// Whether the server's host has lost power, or has been frozen for longer than a connection lasts.
+fn is_lost(env: &Env, server: NodeId) -> bool {
+    let (history, now) = (env.truth.history(server), env.now());
+    !env.hosts.has_power(server)
+        || held_throughout(history, now.before(SILENT_AFTER), now, |truth| truth.frozen)
+}
+
 fn dial(env: &Env, now: Moment, rng: &mut SmallRng) -> Connection {
     let servers = env.api_servers();
-    if !(0..servers).any(|server| env.hosts.has_power(NodeId(server))) {
+    if (0..servers).all(|server| is_lost(env, NodeId(server))) {
         return Connection {
             server: None,
             status: Status::Open,
@@ -103,7 +109,7 @@ fn dial(env: &Env, now: Moment, rng: &mut SmallRng) -> Connection {
     starts.sort_unstable();
     let pick = |at| (at, NodeId(rng.random_range(0..servers)));
     let mut attempts = starts.into_iter().map(pick);
-    let winner = attempts.find(|(_, server)| env.hosts.has_power(*server));
+    let winner = attempts.find(|(_, server)| !is_lost(env, *server));
     Connection {
         server: winner.map(|(_, server)| server),
         status: winner.map_or(Status::SilentSince(now), |(at, _)| Status::OpensAt(at)),
