@@ -23,7 +23,7 @@ pub(super) struct Outages {
 }
 
 impl Outages {
-    /// Records the result of a call. Returns whether it ends the third recent outage, and then counts anew.
+    /// Records the result of a call. Returns whether it ends the third recent outage, which resets the count.
     pub(super) fn ends_flap(&mut self, now: Moment, is_answered: bool) -> bool {
         let (before, health) = (self.health, self.calls.note(now, is_answered));
         self.health = (is_answered || before.is_some()).then_some(health);
