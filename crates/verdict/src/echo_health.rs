@@ -19,6 +19,7 @@ use crate::nodes::Nodes;
 use crate::recent_echoes::RecentEchoes;
 use crate::state::Node;
 use crate::time::Happened;
+use crate::world::is_many;
 
 /// Whether missing echoes can be trusted, across the cluster.
 #[derive(Clone, Debug, Default)]
@@ -39,7 +40,7 @@ pub(crate) struct EchoHealth {
     elected_at: Moment,
     /// Whether several reachable nodes leave their control requests unanswered.
     blocked: bool,
-    /// Whether control requests through Nodes fail, and none that was accepted is unanswered.
+    /// Whether control requests through Nodes fail, and only a few suspects ignore an accepted request.
     node_controls_fail: bool,
     /// The short waits count no earlier time: echoes were blocked, or this aggregator did not lead.
     trusted_from: Moment,
@@ -149,11 +150,14 @@ impl EchoHealth {
         self.node_controls_fail
     }
 
-    /// Reads the outcome of the requests through the Nodes that peers do not miss.
+    /// Reads the outcome of the requests through the Nodes that peers do not miss. Their failure excuses nothing
+    /// while many suspects ignore accepted requests: what fails the controls may also fail those echoes.
     pub(crate) fn check_node_controls(&mut self, now: Moment, nodes: &Nodes) {
         let reachable = || nodes.values().filter(|node| node.case.is_none());
+        let is_pending = |node: &&Node| node.node_requests.pending_since().is_some();
         self.node_controls_fail = reachable().any(|node| node.node_requests.is_denied(now))
-            && reachable().all(|node| node.node_requests.pending_since().is_none());
+            && !reachable().any(|node| is_pending(&node))
+            && !is_many(nodes.values().filter(is_pending).count(), nodes.len());
     }
 
     pub(crate) fn restart_silences(&mut self, now: Moment) {

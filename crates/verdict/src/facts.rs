@@ -55,7 +55,7 @@ pub(crate) struct Facts {
     pub(crate) others_live: bool,
     /// An API server was just lost, and an unreachable node has echoed.
     pub(crate) deaf_watches_are_likely: bool,
-    /// Control requests through Nodes fail, and none that was accepted is unanswered.
+    /// Control requests through Nodes fail, and only a few suspects ignore an accepted request.
     pub(crate) node_controls_fail: bool,
     /// Kubernetes' own detection is slow or off.
     pub(crate) is_only_detector: bool,

@@ -112,6 +112,12 @@ fn controls_count_as_failing_only_while_no_accepted_one_is_unanswered() {
             |scene| scene.peer(1).node_requests = NodeEchoTrack::default(),
             |scene| scene.peer(1).miss(99),
             |scene| scene.peer(2).ask_through_node(60),
+            |scene| {
+                for number in [2, 3] {
+                    scene.peer(number).miss(99);
+                    scene.peer(number).ask_through_node(60);
+                }
+            },
         ],
     );
 }
