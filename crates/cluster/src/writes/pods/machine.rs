@@ -38,6 +38,9 @@ pub const NODE_READ_AGE_MAX: Duration = Duration::from_secs(2);
 const UNREVERTED_AFTER: Duration = Duration::from_secs(15);
 /// The age of a mark from which its kubelet may have worked again for a whole heartbeat period.
 const OUTDATED_AFTER: Duration = Duration::from_secs(10);
+/// After how many API outages a mark's pods wait for a revert. The loss of one API server can cause two
+/// outages, and a flapping one must not postpone the pods for ever.
+const REVERTS_AWAITED_MAX: u8 = 3;
 /// How long a Node's pods wait for the marks of other Nodes, which can take minutes behind a slow API server.
 const BACKLOG_WAIT: Duration = Duration::from_secs(30);
 /// How long a decision permits pod writes unless the judge confirms it again. That happens at least
@@ -99,8 +102,8 @@ struct State {
     /// When the node was last known to have failed; `None` while another writer's Unknown is unconfirmed.
     confirmed_at: Option<Moment>,
     spared_until: Option<Moment>,
-    /// Set only once, so that a flapping API server cannot postpone the pods for ever.
     revert_awaited_until: Option<Moment>,
+    reverts_awaited: u8,
     /// Whether a list has shown a Ready pod. Another writer may have marked them all.
     had_ready_pods: bool,
     stage: Stage,
@@ -244,6 +247,7 @@ impl PodMarks {
             seen_at: now,
             spared_until: None,
             revert_awaited_until: None,
+            reverts_awaited: 0,
             had_ready_pods: false,
             stage: Stage::Waiting(now),
             backoff: Backoff::new(Duration::from_secs(1), Duration::from_secs(30), self.seed),
@@ -394,8 +398,10 @@ impl State {
     fn await_revert(&mut self, api_outage: &Range<Moment>) {
         let age = api_outage.end.since(self.seen_at.min(api_outage.start));
         let until = api_outage.end + UNREVERTED_AFTER;
-        if self.outage.is_own_mark() && age >= OUTDATED_AFTER && self.seen_at < until {
-            self.revert_awaited_until.get_or_insert(until);
+        let is_outdated = age >= OUTDATED_AFTER && self.seen_at < until;
+        if self.outage.is_own_mark() && is_outdated && self.reverts_awaited < REVERTS_AWAITED_MAX {
+            self.revert_awaited_until = Some(until);
+            self.reverts_awaited += 1;
         }
     }
 

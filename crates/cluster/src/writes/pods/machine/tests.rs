@@ -117,16 +117,18 @@ fn lose_api(marks: &mut PodMarks, from: u64, to: u64) {
 }
 
 #[test]
-fn after_an_api_outage_the_pods_of_an_old_mark_wait_once_for_a_revert() {
+fn the_pods_of_an_old_mark_wait_for_a_revert_after_up_to_three_api_outages() {
     let mut young = seeing(&marked());
     lose_api(&mut young, 5, 9);
     only_pass(&mut young, now(9));
 
     let mut marks = seeing(&marked());
-    lose_api(&mut marks, 5, 10);
-    assert_eq!(marks.due(now(10), true, 0), (vec![], Some(at(25))));
-    lose_api(&mut marks, 12, 24);
-    only_pass(&mut marks, now(25));
+    for (from, to) in [(5, 10), (20, 120), (122, 124)] {
+        lose_api(&mut marks, from, to);
+        assert_eq!(marks.due(now(to), true, 0), (vec![], Some(at(to + 15))));
+    }
+    lose_api(&mut marks, 126, 138);
+    only_pass(&mut marks, now(139));
 }
 
 #[test]
