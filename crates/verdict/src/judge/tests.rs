@@ -199,6 +199,7 @@ fn a_refused_write_is_not_repeated_at_once_or_on_an_old_report() {
             |scene| scene.node_mut().contact.hear(at(101)),
             // No report will ever come.
             |scene| scene.facts.peers.sight = Sight::NoAgent,
+            |scene| scene.facts.doubt_mut().host_answers = false,
         ],
     );
 }
