@@ -272,6 +272,7 @@ impl Election {
             Action::Sleep(_) | Action::Stopped => {}
         }
         if flaps && self.is_holder() {
+            tracing::warn!("stepping down: lost the API server three times in two minutes");
             self.step_down(now);
         }
     }
