@@ -255,7 +255,7 @@ pub(crate) const OBSERVED_AFTER: Duration = Duration::from_secs(5);
 /// finds no cached denial.
 pub(crate) const CRASH_LOOP_WITHIN: Duration = Duration::from_secs(60);
 /// How long a passed proof check counts in a crash loop. With the 30 s for which a kubelet caches a
-/// denial, [`ECHO_FLOOR`] and [`IN_TREE_GRACE`], it stays within 85 s.
+/// denial, [`ECHO_FLOOR`] and [`IN_TREE_GRACE`], it stays within 85 s unless echoes are slow.
 pub(crate) const PROOF_VALID_IN_CRASH_LOOP: Duration = Duration::from_secs(2);
 /// How long a running agent may ignore requests for its proof check before its self-checks count again.
 pub const PROOF_FORGOTTEN: Duration = Duration::from_secs(60);

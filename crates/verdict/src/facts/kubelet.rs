@@ -43,7 +43,7 @@ pub(crate) struct Kubelet {
     pub(crate) is_sample_unanswered: bool,
     /// It would be bound to echo a request through its pod, and other kubelets are echoing.
     pub(crate) can_be_asked_now: bool,
-    /// How long it may have worked after a request without its echo arriving: 1.5 s, or up to 10 s while echoes are slow.
+    /// How long it may have worked after a request without its echo arriving: 1.5 s, or up to 11 s while echoes are slow.
     pub(crate) echo_due_after: Duration,
     /// For how long the accepted request has brought no echo, or else requests have failed.
     pub(crate) latest_try_age: Duration,
