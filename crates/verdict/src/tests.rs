@@ -85,6 +85,7 @@ impl Facts {
                 can_be_asked_now: true,
                 latest_try_age: secs(0),
                 first_try_age: secs(0),
+                could_ask_for: secs(100),
                 echo_due_after: crate::constants::ECHO_FLOOR,
                 node_try_age: None,
                 may_answer_through_node: false,

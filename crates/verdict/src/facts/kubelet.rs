@@ -30,6 +30,8 @@ pub(crate) struct Kubelet {
     /// It has left an accepted request unanswered for the full wait, while other kubelets answered theirs.
     pub(crate) ignores_requests: bool,
 
+    /// For how long this aggregator has led with a working API server. It sent no request before that.
+    pub(crate) could_ask_for: Duration,
     pub(crate) request: Request,
     /// The API server has accepted a request whose silence counts, and no echo has come.
     pub(crate) has_open_request: bool,
@@ -99,6 +101,7 @@ impl View<'_> {
         let is_silent = ignores_requests || heartbeats.missed_two_periods(now);
         let is_in_transit = self.echoes.is_in_transit(now, node);
         let sample_is_silent = self.node_sample_is_silent(node);
+        let elected_at = self.leadership.elected_at();
         let age = |at: Option<Moment>| now.since(self.countable(node, at.unwrap_or(now)));
         let found_dead = node
             .checks
@@ -114,6 +117,7 @@ impl View<'_> {
             is_silent_for_breakers: is_silent || self.short_wait_ended(node, Wait::Breaker),
             is_silent_without_witnesses: is_silent || self.short_wait_ended(node, Wait::NoWitness),
             ignores_requests,
+            could_ask_for: now.since(elected_at.at_least(self.api.working_since())),
             request: self.request_after(node, lost_at),
             has_open_request: node
                 .pod_request_since()

@@ -19,7 +19,7 @@ pub(crate) struct Scene {
     pub(crate) echoes: EchoHealth,
     pub(crate) breakers: Breakers,
     pub(crate) own_host: Option<NodeName>,
-    leadership: Leadership,
+    pub(crate) leadership: Leadership,
 }
 
 impl Scene {

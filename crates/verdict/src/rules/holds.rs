@@ -37,13 +37,15 @@ pub(crate) fn chance_to_object(facts: &Facts, mark: Ruling) -> Chance {
     if mark.verdict != Verdict::Unreachable || kubelet.is_silent {
         return Chance::Had;
     }
+    // A follower verifies the other aggregators' hosts, so a silence can be older than the first request.
+    let time_to_object = |since| facts.now.since(since).min(kubelet.could_ask_for);
     // A stalled pod watch must not hold the mark for ever. The kubelet may have failed before its host.
     let failed_at = facts
         .doubt
         .map_or(mark.began, |doubt| doubt.since.min(mark.began));
     let may_still_echo = kubelet.is_request_in_transit
         && kubelet.request != Request::Impossible
-        && facts.now.since(failed_at) < Wait::Full.duration();
+        && time_to_object(failed_at) < Wait::Full.duration();
     // A hold, a pause or observe mode may have kept that request back.
     let node_had_its_turn = !kubelet.awaits_node_echo();
     if may_still_echo || kubelet.request == Request::Pending {
@@ -51,7 +53,7 @@ pub(crate) fn chance_to_object(facts: &Facts, mark: Ruling) -> Chance {
     } else if (kubelet.left_request_unanswered && !kubelet.may_renew_despite_stalled_watch)
         || kubelet.is_sample_unanswered
         || kubelet.missed_renewal
-        || (facts.now.since(mark.began) >= IN_TREE_GRACE && node_had_its_turn)
+        || (time_to_object(mark.began) >= IN_TREE_GRACE && node_had_its_turn)
         || announced_shutdown(facts)
         // Observe mode must not report less than enforce mode would mark with requests.
         || facts.is_observed_without_requests

@@ -1,8 +1,8 @@
 use super::*;
-use crate::LeaseRead;
 use crate::echo::Echo;
 use crate::facts::tests::Scene;
 use crate::tests::{SILENCE, at, each_causes, each_prevents, secs};
+use crate::{ApiHealth, LeaseRead};
 
 fn kubelet(scene: &Scene) -> Kubelet {
     scene.view().kubelet(&scene.node, at(90))
@@ -257,4 +257,14 @@ fn an_echo_is_due_when_the_slowest_recent_one_was_within_limits() {
         scene.echoes.confirm(Echo { asked_at, seen_at });
         assert_eq!(scene.facts().kubelet.echo_due_after, due_after);
     }
+}
+
+#[test]
+fn asking_is_possible_from_the_later_of_an_election_and_an_outages_end() {
+    let mut scene = Scene::new(Node::add_pod);
+    scene.leadership.set_leader(at(70), true);
+    assert_eq!(kubelet(&scene).could_ask_for, secs(30));
+    scene.api.set_health(at(75), ApiHealth::Failing);
+    scene.api.set_health(at(80), ApiHealth::Working);
+    assert_eq!(kubelet(&scene).could_ask_for, secs(20));
 }

@@ -94,6 +94,21 @@ fn a_mark_waits_for_an_echo_in_transit_but_not_for_ever() {
 }
 
 #[test]
+fn the_time_before_an_election_or_in_an_api_outage_is_no_chance_to_object() {
+    let mut due = crash(|due| due.mark.began = at(40));
+    due.facts.kubelet.left_request_unanswered = false;
+    due.facts.kubelet.is_request_in_transit = true;
+    for (could_ask_for, chance) in [
+        (45, Chance::AwaitsEcho),
+        (49, Chance::AwaitsRenewal),
+        (50, Chance::Had),
+    ] {
+        due.facts.kubelet.could_ask_for = secs(could_ask_for);
+        assert_eq!(due.chance(), chance);
+    }
+}
+
+#[test]
 fn a_silent_kubelet_does_not_override_an_operator() {
     let mut due = crash(|due| due.facts.kubelet.is_silent_for_breakers = true);
     due.limits.is_paused = true;
