@@ -6,6 +6,7 @@ use crate::constants::{IN_TREE_GRACE, SHARED_CAUSE_AFTER};
 use crate::facts::Doubt;
 use crate::nodes::Slot;
 use crate::state::{Node, Write};
+use crate::suspicion::Suspicion;
 use crate::verdict::Verdict;
 use crate::view::View;
 use crate::wait::Wait;
@@ -93,13 +94,16 @@ fn still_shares_a_cause(view: &View<'_>, node: &Node, doubt: Doubt, mark: Write)
 
 /// Whether the node is on hold, or lacks its agent and cannot be asked through its pod. It then counts
 /// neither for nor against a shared cause, which would otherwise last as long as the maintenance or a
-/// stalled roll-out.
+/// stalled roll-out. A dead kubelet port on a node that never had an agent is a cause of its own too.
 fn has_its_own_cause(view: &View<'_>, node: &Node, doubt: Option<Doubt>) -> bool {
     let Some(doubt) = doubt else {
         return !view.api.leases_suffice() && view.tls_proof_at(node).is_some();
     };
     let lacks_agent = node.contact.has_left() || (doubt.failed_at.is_none() && doubt.host_answers);
-    node.seen.hold || (lacks_agent && !node.requests.is_bound())
+    let dead_port_since = node.case.as_ref().and_then(Suspicion::dead_port_since);
+    node.seen.hold
+        || (lacks_agent && !node.requests.is_bound())
+        || (dead_port_since.is_some() && !node.had_agent(view.now))
 }
 
 #[cfg(test)]

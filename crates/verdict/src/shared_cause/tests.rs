@@ -6,7 +6,7 @@ use super::*;
 use crate::ReadyStatus;
 use crate::facts::tests::Scene;
 use crate::leadership::Leadership;
-use crate::tests::{TLS, at, each_causes, each_prevents, queued};
+use crate::tests::{REFUSAL, TLS, at, each_causes, each_prevents, queued};
 
 #[derive(Clone)]
 struct Counted {
@@ -73,6 +73,21 @@ fn a_node_that_never_reported_its_status_shares_no_cause() {
         &failing(80),
         shares,
         &[|counted| counted.scene.node.seen.ready = None],
+    );
+}
+
+#[test]
+fn a_dead_kubelet_port_shares_a_cause_only_on_a_node_that_had_an_agent() {
+    let mut counted = failing(80);
+    counted.scene.node.verify(99, &[REFUSAL; 3]);
+    counted.scene.node.seen.agentless = true;
+    each_causes(
+        &counted,
+        shares,
+        &[
+            |counted| counted.scene.node.seen.agentless = false,
+            |counted| counted.scene.node.case = None,
+        ],
     );
 }
 
