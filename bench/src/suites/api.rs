@@ -91,7 +91,7 @@ pub(crate) fn run(
     }
     let findings = Findings {
         quick: how.quick,
-        versions: vec![reports::KUBERNETES.to_owned()],
+        versions: vec![reports::kubernetes_version()?],
         phases,
         ..Findings::default()
     };

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use serde_json::Value;
+use swimlet_rig::{Component, output_of};
 
 use crate::figures::{Figure, Findings, Phase, Series, Unit};
 use crate::limits::{Limits, blocking_within};
@@ -13,8 +14,6 @@ use crate::machine::Watch;
 use crate::progress::Progress;
 use crate::suites::How;
 
-/// What the rig runs.
-pub(super) const KUBERNETES: &str = "Kubernetes 1.37.2";
 /// Of a bench, with all that has to be built for it.
 pub(super) const LIMITS: Limits = Limits::of_time(Duration::from_hours(2));
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -83,10 +82,16 @@ pub(crate) fn e2e(how: &How) -> anyhow::Result<Findings> {
         |bench: &'static Bench| blocking_within(LIMITS, move |progress| bench.phase(progress));
     Ok(Findings {
         quick: false,
-        versions: vec![KUBERNETES.to_owned()],
+        versions: vec![kubernetes_version()?],
         phases: vec![run(&E2E)?, run(&CONNECTIONS)?],
         ..Findings::default()
     })
+}
+
+/// The release that the test cluster runs, such as `Kubernetes v1.37.2`.
+pub(super) fn kubernetes_version() -> anyhow::Result<String> {
+    let version = output_of(Component::ApiServer.command()?.arg("--version"))?;
+    Ok(version.trim().to_owned())
 }
 
 /// A third of 5,000 Nodes written at once.
