@@ -151,12 +151,14 @@ fn a_mark_that_appears_after_an_api_outage_waits_unless_this_aggregator_has_just
 }
 
 #[test]
-fn an_api_outage_long_before_a_mark_does_not_use_up_its_wait() {
+fn an_api_outage_long_before_a_mark_uses_up_none_of_its_waits() {
     let mut marks = seeing(&fresh());
     lose_api(&mut marks, 0, 10);
     marks.node_updated(at(25), &marked());
-    lose_api(&mut marks, 30, 40);
-    assert_eq!(marks.due(now(40), true, 0), (vec![], Some(at(55))));
+    for to in [40, 50, 60] {
+        lose_api(&mut marks, to - 5, to);
+    }
+    assert_eq!(marks.due(now(60), true, 0), (vec![], Some(at(75))));
 }
 
 #[test]
