@@ -46,6 +46,8 @@ pub(super) struct Rules {
     check_passed: BTreeMap<NodeId, Moment>,
     /// For each node, whether its peers had reached it for a while when its kubelet last worked.
     was_reached: Vec<bool>,
+    /// For each node, how many nodes had ever joined when it last could renew a Lease.
+    nodes_at_failure: Vec<usize>,
 }
 
 /// A fault that was in effect since the last observation.
@@ -339,8 +341,15 @@ impl Rules {
             |counts: fn(&checker::Node) -> bool| nodes.iter().filter(|it| counts(it)).count();
         let controls = count(|it| it.can_echo && it.can_renew == Held::Always && !it.on_hold);
         let peers = count(|it| it.has_peers);
-        let has_witnesses = peers >= 3 && peers * 2 > count(|it| it.exists);
+        let existing = count(|it| it.exists);
+        let has_peers: Vec<_> = nodes.iter().map(|it| it.has_peers).collect();
+        // Nodes that joined after a failure are no part of its quorum. They have the highest numbers.
+        let has_witnesses = |older: usize| {
+            let newer = has_peers.iter().skip(older).filter(|has| **has).count();
+            peers >= 3 && (peers - newer) * 2 > existing.saturating_sub(newer)
+        };
         self.was_reached.resize(nodes.len(), false);
+        self.nodes_at_failure.resize(nodes.len(), nodes.len());
         for (id, node) in (0..).map(NodeId).zip(nodes) {
             let is_control = node.can_echo && node.can_renew == Held::Always && !node.on_hold;
             node.can_be_asked &= controls > usize::from(is_control);
@@ -353,9 +362,11 @@ impl Rules {
                 self.checker.set_shutting_down(index, is_shutting_down);
             }
             if node.can_renew == Held::Never {
+                let has_witnesses = has_witnesses(self.nodes_at_failure[index]);
                 node.fails_visibly = self.was_reached[index]
                     && self.shows_failure(interval, id, node, has_witnesses);
             } else {
+                self.nodes_at_failure[index] = has_peers.len();
                 // A failure may have begun in this interval.
                 let is_sound = node.can_renew == Held::Always;
                 let until = if is_sound { facts.now() } else { interval.from };
