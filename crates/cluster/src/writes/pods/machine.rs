@@ -152,6 +152,7 @@ impl PodMarks {
         self.begin(now, node, Cause::OwnMark { transition });
         if let Some(state) = self.outages.get_mut(&node.uid) {
             state.revert_awaited_until = None;
+            state.reverts_awaited = 0;
         }
     }
 

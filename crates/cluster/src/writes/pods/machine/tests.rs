@@ -151,14 +151,18 @@ fn a_mark_that_appears_after_an_api_outage_waits_unless_this_aggregator_has_just
 }
 
 #[test]
-fn an_api_outage_long_before_a_mark_uses_up_none_of_its_waits() {
-    let mut marks = seeing(&fresh());
-    lose_api(&mut marks, 0, 10);
-    marks.node_updated(at(25), &marked());
-    for to in [40, 50, 60] {
-        lose_api(&mut marks, to - 5, to);
+fn an_api_outage_before_a_mark_uses_up_none_of_its_waits() {
+    let seen_much_later: fn(&mut PodMarks) = |marks| marks.node_updated(at(25), &marked());
+    let made_right_after: fn(&mut PodMarks) = |marks| marks.node_marked(at(11), &node(), Some(1));
+    for mark in [seen_much_later, made_right_after] {
+        let mut marks = seeing(&fresh());
+        lose_api(&mut marks, 0, 10);
+        mark(&mut marks);
+        for to in [40, 50, 60] {
+            lose_api(&mut marks, to - 5, to);
+        }
+        assert_eq!(marks.due(now(60), true, 0), (vec![], Some(at(75))));
     }
-    assert_eq!(marks.due(now(60), true, 0), (vec![], Some(at(75))));
 }
 
 #[test]
