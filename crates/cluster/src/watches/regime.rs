@@ -66,8 +66,9 @@ pub const ECHO_OVERDUE_AFTER: Duration = Duration::from_secs(60);
 /// [`RegimeReport::because`] has these words only if the grace period comes from flags that were read
 /// within the last minute.
 pub const FLAGS_ARE_CURRENT: &str = "The flags were read";
-/// Status reports at most this far apart are more frequent than the default.
-const FREQUENT_REPORTS: Duration = Duration::from_secs(60);
+/// Status reports at most this far apart are more frequent than the default. This includes a frequency
+/// of 1m, whose reports wait about 10 s more for the next status update.
+const FREQUENT_REPORTS: Duration = Duration::from_secs(75);
 /// This many frequent reports in a row count as heartbeats.
 const FREQUENT_REPORTS_MIN: u8 = 3;
 /// Frequent reports indicate a setting only if they last for a whole default period. A kubelet also

@@ -395,6 +395,11 @@ fn kubelets_with_frequent_status_reports_are_counted() {
     assert_eq!(report.status_reports.eager_kubelets, 3, "{report:?}");
     let rate = report.writes.status_reports_per_s.unwrap();
     assert!((0.25..0.40).contains(&rate), "{rate}");
+
+    // With a frequency of 1m, a report waits for the next status update, up to 10.4 s later.
+    sim.kubelets[3].reports_every = 71;
+    sim.run(700);
+    assert_eq!(sim.report().status_reports.eager_kubelets, 4);
 }
 
 /// Otherwise each start of an aggregator would raise a critical alert.
