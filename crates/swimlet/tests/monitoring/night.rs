@@ -215,7 +215,8 @@ impl Night {
         self.wait_marked(cut_off).await;
         let [lost, far] = [lossy, cut_off].map(address);
         firewall([
-            format!("ip daddr {lost} udp dport 10270 numgen random mod 10 < 6 drop"),
+            // A member's local health score stays above 4 only if it loses over 80% of its packets.
+            format!("ip daddr {lost} udp dport 10270 numgen random mod 10 < 9 drop"),
             format!("ip daddr {far} drop; ip saddr {far} drop"),
         ]);
         self.mesh.revive(cut_off).await;
