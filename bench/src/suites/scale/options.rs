@@ -19,7 +19,7 @@ pub(crate) struct Options {
     /// The duration of the idle phase, in seconds; 600, 120 with --all, or 35 in a quick run.
     #[arg(long, value_parser = value_parser!(u64).range(5..))]
     rest: Option<u64>,
-    /// The trials of each fault but `aggregators`; 3 for crashes of up to ten nodes in a full run, and otherwise 1.
+    /// The trials of each fault but `aggregators`; 1, but 3 for crashes of up to ten nodes without --all or --quick.
     #[arg(long, value_parser = value_parser!(u8).range(1..))]
     trials: Option<u8>,
     /// The phases after the start [default: those that need no root, or those of --all; but none that has passed
@@ -131,7 +131,7 @@ impl Options {
     pub(super) fn trials(&self, step: Step) -> u8 {
         match step {
             Step::Idle | Step::Aggregators | Step::Leases => 1,
-            Step::One | Step::Ten | Step::Leader => self.trials.unwrap_or(self.by_size(1, 3, 3)),
+            Step::One | Step::Ten | Step::Leader => self.trials.unwrap_or(self.by_size(1, 3, 1)),
             Step::Stall | Step::UdpLoss | Step::Zone | Step::Restart => self.trials.unwrap_or(1),
         }
     }
