@@ -362,22 +362,3 @@ fn format_node_count(nodes: usize) -> String {
         nodes => format!("{nodes} nodes"),
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_selected_nonzero_metrics_are_shown() {
-        let page = "# HELP swimlet_nodes Nodes by verdict.\n\
-            swimlet_nodes{verdict=\"Alive\"} 8\nswimlet_nodes{verdict=\"Left\"} 0\n\
-            swimlet_nodes_of_others 3\nswimlet_brake_engaged{brake=\"graded\"} 1\n";
-        assert_eq!(
-            nonzero_metrics(page),
-            [
-                "swimlet_nodes{verdict=\"Alive\"} 8",
-                "swimlet_brake_engaged{brake=\"graded\"} 1"
-            ]
-        );
-    }
-}

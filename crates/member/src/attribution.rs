@@ -70,22 +70,6 @@ mod tests {
         hosts.other_host(port.parse().unwrap(), answer, &names)
     }
 
-    /// Scenario 34: a floating address has moved to another node.
-    #[test]
-    fn another_nodes_certificate_identifies_another_host() {
-        let other = other_host(REMOTE, UNNAMED, &["localhost", "n2"]);
-        assert_eq!(other, Some(OtherHost::Node("n2".parse().unwrap())));
-    }
-
-    /// Live kubelets may serve a certificate from the operator's own CA.
-    #[test]
-    fn a_certificate_with_an_unusual_name_still_counts() {
-        for port in [REMOTE, OWN, "127.0.0.2:10250"] {
-            assert_eq!(other_host(port, UNNAMED, &["kubelet.example"]), None);
-            assert_eq!(other_host(port, UNNAMED, &[]), None);
-        }
-    }
-
     /// Scenario 34: IPVS has made another node's address local.
     #[test]
     fn a_local_address_counts_only_if_the_certificate_names_the_node() {

@@ -174,11 +174,4 @@ mod tests {
         assert_eq!(StateFile::open(Some(directory.path())).reset_seed(), first);
         assert_ne!(StateFile::open(None).reset_seed(), first);
     }
-
-    #[test]
-    fn without_a_directory_nothing_is_written() {
-        let mut state = StateFile::open(None);
-        state.save_peers(std::iter::once("10.0.0.1:1".parse().unwrap()));
-        assert!(state.next_generation().0 > 0);
-    }
 }

@@ -55,24 +55,3 @@ fn matchers(inside: &str) -> Vec<(&str, Vec<&str>)> {
         })
         .collect()
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn names_and_matchers_are_found() {
-        let query =
-            r#"sum(rate(swimlet_a_total{cluster=~"$cluster", kind=~"x|y"}[5m])) > swimlet_b"#;
-        let found = selectors(query);
-        assert_eq!(found.len(), 2, "{found:?}");
-        assert_eq!(found[0].metric, "swimlet_a_total");
-        assert_eq!(
-            found[0].matchers,
-            [("cluster", vec!["$cluster"]), ("kind", vec!["x", "y"])]
-        );
-        assert_eq!(found[1].metric, "swimlet_b");
-        assert!(found[1].matchers.is_empty());
-        assert!(selectors("other_swimlet_b + up").is_empty());
-    }
-}

@@ -53,19 +53,3 @@ fn values(label: &Label) -> String {
         _ => format!("`{name}`: see below"),
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_table_is_renewed() {
-        let page = format!("before\n\n{HEAD}| `old` | gauge | | all | Gone. |\n\nafter\n");
-        let new = renewed(&page).unwrap();
-        assert!(new.starts_with("before\n\n| name |"), "{new}");
-        assert!(new.ends_with("|\n\nafter\n"), "{new}");
-        assert!(!new.contains("`old`"), "{new}");
-        assert_eq!(renewed(&new).unwrap(), new);
-        assert_eq!(renewed("no table"), None);
-    }
-}

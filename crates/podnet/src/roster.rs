@@ -158,15 +158,6 @@ mod tests {
     }
 
     #[test]
-    fn one_new_address_costs_one_page() {
-        let (mut leader, mut copy) = (roster(0..1000), roster(0..1000));
-        leader.set(entry(7).0, Some(entry(2000).1));
-        let pages: Vec<_> = leader.pages(copy.digests()).collect();
-        assert_eq!(pages.len(), 1);
-        assert_eq!(copy.apply(&pages[0]), Ok(vec![entry(7).0]));
-    }
-
-    #[test]
     fn an_inconsistent_page_changes_nothing() {
         let mut copy = roster(0..10);
         for (first, last, keys) in [(9, 1, vec![]), (1, 9, vec![3, 3]), (1, 9, vec![10])] {

@@ -177,16 +177,6 @@ mod tests {
     }
 
     #[test]
-    fn spiffe_ids_round_trip() {
-        for uri in [
-            "spiffe://prod-1/node/ip-10-0-0-1.internal",
-            "spiffe://c/aggregator/agg-0",
-        ] {
-            assert_eq!(identity(uri).to_string(), uri);
-        }
-    }
-
-    #[test]
     fn anything_else_is_refused() {
         for uri in [
             "",

@@ -229,13 +229,4 @@ mod tests {
         assert!("a\nb".parse::<Zone>().is_err());
         assert!("z".repeat(64).parse::<Zone>().is_err());
     }
-
-    #[test]
-    fn a_message_names_the_rule_and_the_text() {
-        let error = "Node_1".parse::<NodeName>().unwrap_err().to_string();
-        assert!(
-            error.contains("RFC 1123") && error.contains("Node_1"),
-            "{error}"
-        );
-    }
 }

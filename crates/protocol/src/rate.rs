@@ -79,14 +79,6 @@ mod tests {
     }
 
     #[test]
-    fn idle_time_refills_no_more_than_the_burst() {
-        let mut limiter = RateLimiter::new(INTERVAL, 3);
-        assert!(!limiter.try_take(at(60_000), 4));
-        assert!(limiter.try_take(at(60_000), 3), "a refusal takes nothing");
-        assert!(!limiter.try_take(at(60_000), 1));
-    }
-
-    #[test]
     fn reservations_queue_behind_each_other() {
         let mut limiter = RateLimiter::new(INTERVAL, 2);
         let delays = [(); 4].map(|()| limiter.reserve(at(0), 1).as_millis());

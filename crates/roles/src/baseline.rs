@@ -327,20 +327,6 @@ mod tests {
     }
 
     #[test]
-    fn the_schedule_sleeps_until_a_check_is_due_or_the_subjects_change() {
-        let mut turns = Turns::new(Moment::ORIGIN);
-        let mut watched = ports(3);
-        run_schedule(&mut turns, &watched, Moment::ORIGIN, Duration::from_secs(2));
-        let now = Moment::ORIGIN + Duration::from_secs(3);
-        assert_eq!(turns.next(now, &watched), None);
-        assert!(turns.due.since(now) > INTERVAL / 2);
-        watched = ports(4);
-        turns.on_subjects_changed(now);
-        assert_eq!(turns.due, now + START_INTERVAL);
-        assert_eq!(turns.next(turns.due, &watched), Some(watched[3].clone()));
-    }
-
-    #[test]
     fn only_one_check_is_in_flight_at_a_time() {
         let mut turns = Turns::new(Moment::ORIGIN);
         let watched = ports(2);

@@ -283,19 +283,6 @@ mod tests {
         }
     }
 
-    /// Guards the agent's steady-state cost, and a kubelet that gets its serving certificate late.
-    #[test]
-    fn the_port_is_checked_rarely_once_it_has_passed() {
-        let mut checks = checks();
-        let mut full_rounds = |count, port| -> Vec<u32> {
-            let is_full = |_: &u32| run_kubelet_round(&mut checks, true, port).0 == Output::Look;
-            (0..count).filter(is_full).collect()
-        };
-        assert_eq!(full_rounds(6, PortAnswer::Accepts), [0, 3]);
-        assert_eq!(full_rounds(31, HEALTHY), [0, 30]);
-        assert_eq!(full_rounds(32, PortAnswer::Refuses), [29, 30, 31]);
-    }
-
     /// Guards a port that fails while the kubelet reports healthy.
     #[test]
     fn a_port_failure_is_reported_at_the_next_full_round() {

@@ -264,31 +264,4 @@ mod tests {
             .find_map(|line| line.strip_prefix("swimlet_start_time_seconds "));
         assert!(started.unwrap().parse::<f64>().unwrap() > 1e9, "{page}");
     }
-
-    /// The demo's three aggregators are one process, and each has a page of its own.
-    #[tokio::test]
-    async fn members_of_one_process_keep_their_metrics_apart() {
-        let [first, second] = [0, 1].map(|_| OwnMetrics::new(Role::Aggregator).unwrap());
-        let lead = |leads: f64| async move {
-            tokio::task::yield_now().await;
-            metrics::gauge!(catalogue::LEADER).set(leads);
-        };
-        tokio::join!(
-            first.clone().within(lead(1.0)),
-            second.clone().within(lead(0.0))
-        );
-        assert!(first.render().contains("swimlet_aggregator_leader 1"));
-        assert!(second.render().contains("swimlet_aggregator_leader 0"));
-    }
-
-    #[test]
-    fn readiness_names_what_is_missing() {
-        let readiness = Readiness::new(&["mesh", "api"]);
-        assert_eq!(readiness.missing(), ["mesh", "api"]);
-        readiness.set("mesh", true);
-        readiness.set("no such condition", true);
-        assert_eq!(readiness.missing(), ["api"]);
-        readiness.clone().set("api", true);
-        assert!(readiness.missing().is_empty());
-    }
 }

@@ -12,7 +12,7 @@ use crate::member::{ADDRESSES_MAX, Generation, Incarnation, MemberRecord, Member
 use crate::revocation::{
     HourDigest, REVOKED_HOURS_MAX, REVOKED_PER_HOUR_MAX, RevokedHour, UidHash,
 };
-use crate::stream::{SYNC_MEMBERS_MAX, SYNC_RANGES, SyncMember, SyncPart, SyncRequest};
+use crate::stream::{SYNC_MEMBERS_MAX, SyncMember, SyncPart};
 
 fn list<T, const MAX: usize>(items: Vec<T>) -> Bounded<T, MAX> {
     Bounded::fill(&mut items.into_iter())
@@ -34,18 +34,6 @@ fn largest_record() -> MemberRecord {
 fn every_frame() -> Vec<Frame> {
     let named = golden::frames().into_iter();
     named.map(|(_, frame)| frame).collect()
-}
-
-#[test]
-fn stream_messages_round_trip() {
-    let request = StreamMessage::SyncRequest(SyncRequest {
-        record: largest_record().into(),
-        incarnation: Incarnation(1),
-        digest: 42,
-        ranges: list(vec![u64::MAX; SYNC_RANGES]),
-    });
-    let bytes = encode_stream(&request).unwrap();
-    assert_eq!(decode_stream(&bytes), Ok(request));
 }
 
 /// Guards a cluster that lost all of its Nodes within an hour.

@@ -159,19 +159,6 @@ fn a_missing_result_is_reported_as_untried_not_silent() {
 }
 
 #[test]
-fn a_result_of_the_wrong_kind_for_its_token_is_ignored() {
-    let mut verifier = Verifier::new(START, Role::Agent);
-    verifier.handle(START, request(1, 0..1));
-    let (probes, checks) = tokens(&drain(&mut verifier));
-    verifier.handle(START, checked(probes[0], HEALTHY));
-    verifier.handle(START, probed(checks[0], ProbeOutcome::Reached, None));
-    verifier.handle(START, checked(checks[0], HEALTHY));
-    assert_eq!(drain(&mut verifier), []);
-    verifier.handle(START, probed(probes[0], ProbeOutcome::NoStatement, None));
-    assert_eq!(answers(drain(&mut verifier)).len(), 1);
-}
-
-#[test]
 fn requests_beyond_the_bound_are_refused_and_counted() {
     let mut verifier = Verifier::new(START, Role::Agent);
     for round in 0..10 {

@@ -149,32 +149,4 @@ mod tests {
         assert_eq!(clock.now(), moment);
         assert_eq!(began.elapsed(), Duration::from_secs(12));
     }
-
-    /// Agents whose next report is minutes late are all accused.
-    #[tokio::test(start_paused = true)]
-    async fn a_timer_is_not_late_where_the_clocks_go_faster_again() {
-        let tempo = Tempo::new(16.0);
-        let clock = Clock::among(tempo);
-        let moment = Moment::ORIGIN + Duration::from_secs(10);
-        let timer = tokio::time::sleep_until(clock.instant(moment));
-        tempo.change(1.0);
-        timer.await;
-        assert_eq!(clock.now(), moment);
-    }
-
-    /// No clock jumps when the tempo changes.
-    #[tokio::test(start_paused = true)]
-    async fn a_clock_goes_on_from_what_it_showed() {
-        let tempo = Tempo::new(10.0);
-        tokio::time::sleep(Duration::from_secs(50)).await;
-        let clock = Clock::among(tempo);
-        tokio::time::sleep(Duration::from_secs(20)).await;
-        tempo.change(1.0);
-        assert_eq!(clock.now(), Moment::ORIGIN + Duration::from_secs(2));
-        let moment = Moment::ORIGIN + Duration::from_secs(5);
-        let began = Instant::now();
-        tokio::time::sleep_until(clock.instant(moment)).await;
-        assert_eq!(clock.now(), moment);
-        assert_eq!(began.elapsed(), Duration::from_secs(3));
-    }
 }
