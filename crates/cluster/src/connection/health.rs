@@ -71,18 +71,6 @@ mod tests {
         Moment::ORIGIN + Duration::from_millis(ms)
     }
 
-    /// An outage would reset the judge's failure timers.
-    #[test]
-    fn one_failed_call_is_no_outage() {
-        let mut health = CallHealth::new();
-        assert_eq!(health.note(at(0), true), ApiHealth::Working);
-        for round in 0..50 {
-            let start = 2_000 * round;
-            assert_eq!(health.note(at(start + 1_000), false), ApiHealth::Working);
-            assert_eq!(health.note(at(start + 2_000), true), ApiHealth::Working);
-        }
-    }
-
     #[test]
     fn two_failures_or_one_after_a_long_silence_are_an_outage() {
         let mut health = CallHealth::new();

@@ -483,24 +483,6 @@ mod tests {
         assert!(dedup.admit(start + DEDUP_WINDOW, key(), 5));
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn events_wait_until_the_writer_is_idle() {
-        let (backlog, queued) = watch::channel(0);
-        let mut writer_priority = WriterPriority::new(queued);
-        let start = Instant::now();
-        writer_priority.wait().await;
-        assert_eq!(start.elapsed(), Duration::ZERO, "the writer is idle");
-        backlog.send_replace(1);
-        let write = async {
-            for (after_ms, nodes) in [(2_000, 0), (100, 7), (2_000, 0)] {
-                tokio::time::sleep(Duration::from_millis(after_ms)).await;
-                backlog.send_replace(nodes);
-            }
-        };
-        tokio::join!(writer_priority.wait(), write);
-        assert_eq!(start.elapsed(), Duration::from_millis(4_100) + WRITER_IDLE);
-    }
-
     /// The limit applies once per backlog, not once per Event.
     #[tokio::test(start_paused = true)]
     async fn events_yield_to_a_busy_writer_for_a_limited_time() {

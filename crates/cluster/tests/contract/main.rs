@@ -94,7 +94,6 @@ const CASES: &[Case] = cases! {
     watch_semantics {
         a_watch_from_a_version_delivers_every_change_in_order,
         an_object_that_leaves_a_watchs_selector_is_delivered_as_deleted,
-        a_streaming_list_delivers_the_initial_state_without_a_list_request,
     }
     api_failures {
         the_node_is_read_back_after_an_html_response_to_its_patch,

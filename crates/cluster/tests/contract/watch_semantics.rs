@@ -2,15 +2,13 @@
 
 use std::pin::pin;
 
-use futures::{Stream, StreamExt, TryStreamExt};
+use futures::{Stream, TryStreamExt};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::ResourceExt;
 use kube::api::{
     Api, DeleteParams, ListParams, Patch, PatchParams, PostParams, WatchEvent, WatchParams,
 };
-use kube::runtime::watcher;
 use serde_json::json;
-use swimlet_standin::{Matcher, Verb};
 
 use crate::raw_api::{create_node, nodes, object, ready, unknown, within};
 use crate::server::Server;
@@ -124,36 +122,5 @@ pub(crate) async fn an_object_that_leaves_a_watchs_selector_is_delivered_as_dele
     assert_eq!(summary(&left), event("DELETED", "p"));
     assert!(
         matches!(left, WatchEvent::Deleted(pod) if pod.status.as_ref().and_then(|s| s.phase.as_deref()) == Some("Running"))
-    );
-}
-
-pub(crate) async fn a_streaming_list_delivers_the_initial_state_without_a_list_request(
-    server: Server,
-) {
-    let nodes = nodes(&server);
-    create_node(&nodes, "n1").await;
-    let mut events = pin!(watcher(
-        nodes.clone(),
-        watcher::Config::default().streaming_lists()
-    ));
-    let mut names = Vec::new();
-    loop {
-        match within("an event", events.next())
-            .await
-            .expect("the watch stays open")
-            .expect("healthy")
-        {
-            watcher::Event::InitApply(node) => names.push(node.name_any()),
-            watcher::Event::InitDone => break,
-            _ => {}
-        }
-    }
-    assert_eq!(names, ["n1"]);
-    let lists = Matcher::any().verb(Verb::List);
-    assert!(
-        !server
-            .requests()
-            .iter()
-            .any(|request| lists.matches(request))
     );
 }

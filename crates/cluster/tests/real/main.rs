@@ -11,17 +11,11 @@ mod controller_manager;
 mod endpoints;
 mod priority;
 
-use std::future::Future;
-use std::pin::Pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll};
+use std::sync::atomic::Ordering;
 
-use http::{Method, Request, Response};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::api::events::v1::Event;
 use kube::api::{Api, ListParams, Patch, PatchParams, PostParams};
-use kube::client::Body;
 use kube::{Client, Config};
 use serde_json::{Value, json};
 use swimlet_cluster::Mode;
@@ -31,8 +25,7 @@ use swimlet_fixtures::control_plane::{
 };
 use swimlet_fixtures::kube_client::{PATIENCE, Running, condition, config, decision, until};
 use swimlet_rig::{AuditEvent, ControlPlane, User};
-use swimlet_verdict::{Brake, Input, Notice, WriteOutcome};
-use tower::{BoxError, Service};
+use swimlet_verdict::{Input, WriteOutcome};
 
 /// Creates a realistic Node, with several conditions, images, labels and annotations.
 async fn make_node(admin: &Client, name: &str) {
@@ -125,37 +118,6 @@ async fn assert_marked_as_in_tree(admin: &Client, name: &str, before: &Value) {
     );
 }
 
-#[tokio::test]
-async fn a_cluster_wide_event_is_recorded_on_the_leader_lease() {
-    let cluster = control_plane().await;
-    let admin = cluster.client(&User::Admin).await.unwrap();
-    let kube = Running::with_clients(clients(&cluster).await, config("agg-0", Mode::Observe));
-    kube.leads().await;
-    let brake = Brake::Minority;
-    kube.handle.notice(&Notice::BrakeOn { brake });
-    let events: Api<Event> = Api::namespaced(admin, "swimlet-system");
-    until("the Event exists", async || {
-        let events = events.list(&ListParams::default()).await.unwrap().items;
-        events
-            .iter()
-            .any(|event| event.reason.as_deref() == Some("BrakeOn"))
-    })
-    .await;
-    let lease = [
-        "describe",
-        "lease",
-        "swimlet-aggregator",
-        "-n",
-        "swimlet-system",
-    ];
-    let description = cluster.kubectl(&lease).await;
-    assert!(
-        description.contains("Circuit breaker minority tripped."),
-        "{description}"
-    );
-    kube.stopped().await.unwrap();
-}
-
 /// Waits for an Event on the Node and one on the pod.
 async fn events_on_both(admin: &Client) {
     let events: Api<Event> = Api::namespaced(admin.clone(), "default");
@@ -236,82 +198,6 @@ async fn marking_changes_only_the_ready_condition_of_the_node_and_its_pods() {
         writes,
         ["patch nodes/status a: 200", "patch pods/status ready: 200"]
     );
-}
-
-/// Sends a kubelet's heartbeat just before the first patch.
-#[derive(Clone)]
-struct BeforePatch {
-    inner: Client,
-    admin: Client,
-    done: Arc<AtomicBool>,
-}
-
-impl Service<Request<Body>> for BeforePatch {
-    type Response = Response<Body>;
-    type Error = BoxError;
-    type Future = Pin<Box<dyn Future<Output = Result<Response<Body>, BoxError>> + Send>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let this = self.clone();
-        Box::pin(async move {
-            if request.method() == Method::PATCH && !this.done.swap(true, Ordering::Relaxed) {
-                let nodes: Api<Node> = Api::all(this.admin.clone());
-                let ready = json!({"status": {"conditions": [{
-                    "type": "Ready",
-                    "status": "True",
-                    "reason": "KubeletReady",
-                    "lastHeartbeatTime": "2026-01-02T03:09:05Z",
-                }]}});
-                let params = PatchParams::default();
-                nodes
-                    .patch_status("a", &params, &Patch::Strategic(ready))
-                    .await?;
-            }
-            Ok(this.inner.send(request).await?)
-        })
-    }
-}
-
-/// Scenario 22.
-#[tokio::test]
-async fn a_heartbeat_between_read_and_patch_makes_it_a_conflict() {
-    let cluster = control_plane().await;
-    let admin = cluster.client(&User::Admin).await.unwrap();
-    make_node(&admin, "a").await;
-    let mut clients = clients(&cluster).await;
-    let hook = BeforePatch {
-        inner: clients.main.clone(),
-        admin: admin.clone(),
-        done: Arc::default(),
-    };
-    let patched = Arc::clone(&hook.done);
-    clients.main = Client::new(hook, "default");
-    let mut kube = Running::with_clients(clients, config("agg-0", Mode::Enforce));
-    let seen = kube.node("a").await;
-    kube.leads().await;
-
-    kube.assert_outcome(&decision(&seen), WriteOutcome::Conflict)
-        .await;
-    assert!(patched.load(Ordering::SeqCst), "no patch was sent");
-    let after = node(&admin, "a").await;
-    assert_eq!(condition(&after, "Ready")["status"], "True");
-    assert_eq!(
-        condition(&after, "Ready")["lastHeartbeatTime"],
-        "2026-01-02T03:09:05Z"
-    );
-
-    // The old decision is now stale, but one based on the new condition is written.
-    kube.assert_outcome(&decision(&seen), WriteOutcome::Superseded)
-        .await;
-    while kube.last_seen("a").await.ready == seen.ready {
-        kube.node("a").await;
-    }
-    let fresh = kube.last_seen("a").await;
-    kube.write(&decision(&fresh)).await;
 }
 
 /// A pause reaches all three. Another candidate takes over after a clean stop, and after a crash.

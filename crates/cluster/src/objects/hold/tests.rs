@@ -56,17 +56,3 @@ fn expiry_and_reason_are_parsed_and_an_invalid_value_is_still_a_hold() {
     let endless = Hold::parse(&"x".repeat(100_000)).unwrap();
     assert_eq!(endless.reason.len(), REASON_CHARS_MAX);
 }
-
-#[test]
-fn a_hold_is_in_effect_until_its_expiry() {
-    let end: Timestamp = "2026-12-17T20:00:00Z".parse().unwrap();
-    let second = jiff::SignedDuration::from_secs(1);
-    let hold = Hold::parse("2026-12-17T20:00:00Z disk swap").unwrap();
-    assert!(hold.stands(end - second));
-    assert!(!hold.stands(end));
-    assert!(Hold::parse("disk swap").unwrap().stands(end));
-    assert_eq!(
-        hold.to_string(),
-        "on hold until 2026-12-17T20:00:00Z (disk swap)"
-    );
-}

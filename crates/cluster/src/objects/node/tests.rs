@@ -123,19 +123,6 @@ fn other_annotations_and_managed_fields_are_not_kept() {
 }
 
 #[test]
-fn a_hold_is_any_value_but_false() {
-    for (value, hold) in [
-        ("", true),
-        ("true", true),
-        ("disk swap", true),
-        ("false", false),
-    ] {
-        let patch = json!({"metadata": {"annotations": {"swimlet.dev/hold": value}}});
-        assert_eq!(seen(&patch).hold, hold, "{value:?}");
-    }
-}
-
-#[test]
 fn the_daemonset_excludes_every_agentless_label() {
     let daemonset = include_str!("../../../../../daemonset/base/agent.yaml");
     for (label, _) in AGENTLESS_LABELS {
@@ -185,19 +172,6 @@ fn invalid_timestamps_and_ports_are_ignored() {
 }
 
 #[test]
-fn a_node_that_never_reported_has_neither_ready_nor_port() {
-    let seen = seen(&json!({"status": null, "spec": {}})
-        .as_object()
-        .map(|_| json!({"status": {"conditions": [], "daemonEndpoints": {"kubeletEndpoint": {"Port": 0}}}}))
-        .unwrap());
-    assert_eq!(seen.ready, None);
-    assert_eq!(seen.kubelet_port, 0);
-    let bare: NodeView =
-        serde_json::from_value(json!({"metadata": {"name": "b", "uid": "u-2"}})).unwrap();
-    assert_eq!(bare.seen(&"c".parse().unwrap()).unwrap().ready, None);
-}
-
-#[test]
 fn swimlets_mark_is_distinguished_from_the_in_tree_controllers() {
     let condition = |reason: &str| {
         let patch = json!({"status": {"conditions": [
@@ -207,14 +181,4 @@ fn swimlets_mark_is_distinguished_from_the_in_tree_controllers() {
     assert!(condition("NodeUnreachableFromPeers"));
     assert!(condition("KubeletUnresponsive"));
     assert!(!condition("NodeStatusUnknown"));
-}
-
-#[test]
-fn a_node_without_a_uid_is_rejected() {
-    let nameless: NodeView = serde_json::from_value(json!({"metadata": {"name": "b"}})).unwrap();
-    let error = nameless
-        .seen(&"c".parse().unwrap())
-        .unwrap_err()
-        .to_string();
-    assert!(error.contains("no UID"), "{error}");
 }

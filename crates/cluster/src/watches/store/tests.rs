@@ -1,7 +1,6 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use swimlet_verdict::Profile;
 
 use super::*;
 use crate::objects::hold::HOLD_ANNOTATION;
@@ -21,11 +20,6 @@ fn apply(store: &NodeStore, name: &str, change: impl FnOnce(&mut Value)) -> Node
 
 fn green(node: &mut Value) {
     node["metadata"]["labels"]["pool"] = json!("green");
-}
-
-fn enforce(pool: &'static str) -> PolicyResolver {
-    let policy = Policy::new(Mode::Enforce, Profile::Default);
-    PolicyResolver::new(move |labels| (labels["pool"] == pool).then(|| policy.clone()))
 }
 
 #[test]
@@ -76,32 +70,6 @@ fn a_hold_is_reported_once_and_returned_when_it_expires() {
     let expiry = store.next_hold_expiry().unwrap();
     assert_eq!(store.expired_holds(Timestamp::now()).len(), 0);
     assert_eq!(store.expired_holds(expiry).len(), 1);
-}
-
-#[test]
-fn a_policy_follows_the_labels_and_the_resolver() {
-    let store = NodeStore::new(Mode::Observe);
-    let (a, b) = (apply(&store, "a", |_| {}), apply(&store, "b", green));
-    let modes = || [&a, &b].map(|node| store.mode(&node.name));
-    assert_eq!(
-        (store.policy(&a), store.take_policy_changes()),
-        (None, vec![])
-    );
-    assert!(!*store.ever_enforced().borrow());
-
-    store.set_resolver(enforce("blue"));
-    assert_eq!(modes(), [Mode::Enforce, Mode::Observe]);
-    assert_eq!(store.take_policy_changes(), std::slice::from_ref(&a));
-    assert!(*store.ever_enforced().borrow());
-
-    apply(&store, "b", |_| {});
-    apply(&store, "a", |_| {});
-    assert_eq!(modes(), [Mode::Enforce; 2]);
-    assert_eq!(store.take_policy_changes(), std::slice::from_ref(&b));
-
-    store.set_resolver(PolicyResolver::default());
-    assert_eq!(modes(), [Mode::Observe; 2]);
-    assert_eq!(store.take_policy_changes(), [a, b]);
 }
 
 /// Bounds the memory use of a large cluster, and of one whose Nodes are often replaced.

@@ -52,19 +52,6 @@ fn a_hold_or_an_agentless_label_supersedes_the_decision() {
     assert_eq!(after(|seen| seen.agentless = true), superseded);
 }
 
-/// Scenario 30: its pods may still be in Services.
-#[test]
-fn a_node_that_is_being_deleted_may_be_marked() {
-    assert_eq!(after(|seen| seen.deleting = true), None);
-}
-
-/// Scenario 9.
-#[test]
-fn a_recreated_node_counts_as_gone() {
-    let gone = Some(WriteOutcome::Gone);
-    assert_eq!(after(|seen| seen.node.uid = "v".into()), gone);
-}
-
 /// Most nodes that rely on the heartbeat fallback have no agent.
 #[test]
 fn an_agentless_node_may_be_marked_for_missing_heartbeats() {

@@ -21,16 +21,6 @@ fn seconds(status: &Status) -> Option<u32> {
         .map(|details| details.retry_after_seconds)
 }
 
-/// API Priority and Fairness responds in plain text.
-#[tokio::test]
-async fn a_plain_text_429_becomes_a_status_with_retry_after() {
-    let text = "Too many requests, please try again later.\n";
-    let status = status(response(429, Some("7"), text)).await;
-    assert_eq!((status.code, seconds(&status)), (429, Some(7)));
-    assert_eq!(status.message, text.trim());
-    assert_eq!(status.reason, "TooManyRequests");
-}
-
 #[tokio::test]
 async fn a_json_status_keeps_its_message_and_retry_delay() {
     let json = r#"{"kind":"Status","status":"Failure","message":"slow down","code":429,

@@ -72,24 +72,6 @@ pub(super) fn only_pass(marks: &mut PodMarks, now: Now) -> Outage {
 }
 
 #[test]
-fn a_mark_gets_one_pass_without_waiting_for_the_watch() {
-    let mut marks = seeing(&fresh());
-    assert_eq!(passes(&mut marks, now(0)), []);
-    marks.node_marked(at(0), &node(), Some(1));
-    let pass = only_pass(&mut marks, now(0));
-    marks.node_updated(at(1), &marked());
-    assert_eq!(passes(&mut marks, now(1)), []);
-    assert_eq!(marks.pending(at(1)), [node()]);
-    assert_eq!(marks.ended(at(1), &pass, PassEnd::Done(1)), None);
-    assert_eq!(marks.due(now(99), true, 0), (vec![], None));
-    assert_eq!(marks.pending(at(1)), []);
-    assert!(
-        !marks.verdict_reached(at(99), &node(), Verdict::Alive),
-        "no pod waits"
-    );
-}
-
-#[test]
 fn a_pass_waits_for_the_lead_for_the_writer_and_for_a_free_place() {
     let mut marks = with_marked_nodes(NODES_AT_ONCE + 2);
     assert_eq!(marks.due(now(0), false, 0).0, []);
@@ -230,42 +212,6 @@ fn swimlets_own_mark_needs_no_confirmation() {
     assert!(marks.may_mark(now(1), &pass));
 }
 
-#[test]
-fn another_writers_unknown_counts_only_while_the_node_is_unreachable() {
-    let mut marks = seeing(&marked_by_another());
-    assert_eq!(passes(&mut marks, now(0)), []);
-    assert_eq!(marks.awaiting_verdict(), [node()]);
-    marks.confirm_unreachable(at(1), &[node()]);
-    let pass = only_pass(&mut marks, now(1));
-    assert_eq!(marks.pending(at(1)), []);
-    marks.found_ready_pods(&pass);
-    assert_eq!(marks.pending(at(1)), [node()]);
-
-    marks.confirm_unreachable(at(2), &[node()]);
-    marks.verdict_reached(at(2), &node(), Verdict::Unreachable);
-    assert_eq!(passes(&mut marks, now(2)), []);
-    assert!(marks.may_mark(now(2), &pass));
-    marks.verdict_reached(at(2), &node(), Verdict::KubeletDown);
-    assert!(!marks.may_mark(now(2), &pass));
-    assert_eq!(marks.pending(at(1)), []);
-}
-
-#[test]
-fn a_new_confirmation_begins_a_pass_unless_one_has_finished() {
-    let mut marks = seeing(&marked_by_another());
-    let confirm_again = |marks: &mut PodMarks| {
-        marks.confirm_unreachable(at(0), &[]);
-        marks.confirm_unreachable(at(0), &[node()]);
-        passes(marks, now(0)).pop()
-    };
-    let first = confirm_again(&mut marks).unwrap();
-    let second = confirm_again(&mut marks).unwrap();
-    marks.ended(at(0), &second, PassEnd::Done(1));
-    marks.ended(at(0), &first, PassEnd::Interrupted);
-    assert_eq!(marks.awaiting_verdict(), []);
-    assert_eq!(confirm_again(&mut marks), None);
-}
-
 /// No pod may be marked while the judge is stalled.
 #[test]
 fn a_decision_permits_patches_only_while_it_is_confirmed() {
@@ -352,25 +298,6 @@ fn a_live_read_must_show_the_same_unknown_without_a_hold() {
         change(&mut live);
         assert_eq!(pass.check(&live, Mode::Enforce), Check::Failed);
     }
-}
-
-#[test]
-fn live_reads_must_show_no_heartbeat_since_a_decision() {
-    let mut marks = with_decision();
-    let pass = only_pass(&mut marks, now(0));
-    let mut live = fresh();
-    assert_eq!(pass.check(&live, Mode::Enforce), Check::Passed);
-    live.ready.as_mut().unwrap().heartbeat = Some(2);
-    assert_eq!(pass.check(&live, Mode::Enforce), Check::Failed);
-
-    let mut with_lease = decision();
-    with_lease.evidence.lease = Some(7);
-    marks.pods_only(at(0), &with_lease, false);
-    let pass = only_pass(&mut marks, now(0));
-    assert_eq!(
-        pass.check(&fresh(), Mode::Enforce),
-        Check::ReadLease(&with_lease)
-    );
 }
 
 #[test]

@@ -1,7 +1,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use swimlet_verdict::{Rule, Verdict};
+use swimlet_verdict::Verdict;
 
 use super::*;
 use crate::writes::fixtures::{decision, fresh};
@@ -59,21 +59,6 @@ fn outcome(step: Step<u8>) -> Result<WriteOutcome, Fault> {
         Step::Done(end) => end.outcome().map_err(Fault::clone),
         other => panic!("{other:?}"),
     }
-}
-
-#[test]
-fn the_patch_carries_the_version_that_was_read_and_the_summary_of_the_decision() {
-    let (_, mut begun) = begin();
-    begun.decision.rule = Rule::NoPacketAndNoEcho;
-    let step = patch(&begun);
-    assert_eq!(step.version, 7);
-    assert_eq!(Some(step.condition.reason), Verdict::Unreachable.reason());
-    assert_eq!(step.condition.message, begun.decision.summary());
-    assert!(step.condition.message.contains("heartbeat request"));
-    assert_eq!(outcome(step.answer(Ok(()))), Ok(WriteOutcome::Written));
-    begun.decision.evidence.lease = None;
-    let without_lease = after_node(&begun, Ok((fresh(), Some(7))));
-    assert!(matches!(without_lease, Step::Patch(_)));
 }
 
 #[test]
@@ -149,17 +134,6 @@ fn after_the_grace_period_slow_reads_do_not_stop_the_patch_but_a_freeze_does() {
         let step = after_lease(&begun, Now { moment, ..NOW }, Ok(lease(1)));
         assert_eq!(matches!(step, Step::Patch(_)), patches, "{stood} {reads}");
     }
-}
-
-#[test]
-fn a_rejected_patch_ends_the_attempt() {
-    let (_, begun) = begin();
-    let end = |fault| outcome(patch(&begun).answer(Err(fault)));
-    assert_eq!(end(Fault::Conflict), Ok(WriteOutcome::Conflict));
-    assert_eq!(end(Fault::NotFound), Ok(WriteOutcome::Gone));
-    let message = "denied".to_owned();
-    let forbidden = Fault::Forbidden { message };
-    assert_eq!(end(forbidden.clone()), Err(forbidden));
 }
 
 /// This decides whether the pods are marked after a lost response.

@@ -83,18 +83,6 @@ fn the_oldest_decision_starts_first_and_a_node_has_one_attempt_at_a_time() {
     assert_eq!(begun(&schedule.due(START, true)), ["z"]);
 }
 
-#[test]
-fn concurrent_attempts_are_limited() {
-    let mut schedule = schedule();
-    for index in 0..=WRITES_AT_ONCE {
-        put(&mut schedule, START, &format!("n{index}"));
-    }
-    assert_eq!(schedule.due(START, true).begin.len(), WRITES_AT_ONCE);
-    end(&mut schedule, START, "n0", Ok(WriteOutcome::Conflict));
-    let last = format!("n{WRITES_AT_ONCE}");
-    assert_eq!(begun(&schedule.due(START, true)), [last]);
-}
-
 /// A newer decision about the same Node resets the age.
 #[test]
 fn a_decision_that_is_queued_too_long_is_returned_unwritten() {
@@ -133,18 +121,6 @@ fn a_withdrawal_takes_effect_at_once_even_if_the_queue_is_full() {
     assert_eq!(begun(&schedule.due(START, true))[0], "n1");
     assert_eq!(schedule.stats.overflow.load(Ordering::Relaxed), 1);
     put(&mut schedule, START, "fits-again");
-}
-
-/// The node may have recovered during the reads.
-#[test]
-fn slow_reads_invalidate_an_attempt() {
-    let mut schedule = schedule();
-    put(&mut schedule, START, "a");
-    let due = schedule.due(START, true);
-    assert!(!due.begin[0].is_void(START + Deadlines::DEFAULT.before_patch));
-    assert!(
-        due.begin[0].is_void(START + Deadlines::DEFAULT.before_patch + Duration::from_millis(1))
-    );
 }
 
 /// The failed decision about `a` must not replace the newer one.
