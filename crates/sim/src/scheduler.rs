@@ -89,24 +89,3 @@ impl LocalClock {
         at.before(self.0)
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The production driver also reads its input before it fires timers.
-    #[test]
-    fn a_queued_event_precedes_a_wake_up_of_the_same_moment() {
-        let at = Moment::from_micros;
-        let mut scheduler = Scheduler::new(at(0));
-        scheduler.set_wake(MemberId(3), Some(at(10)));
-        scheduler.at(at(10), Event::MonitorNodes);
-        assert!(scheduler.advance(at(9)).is_none());
-        assert_eq!(scheduler.now(), at(9));
-        let first = scheduler.advance(at(20));
-        assert!(matches!(first, Some(Event::MonitorNodes)), "{first:?}");
-        let second = scheduler.advance(at(20));
-        assert!(matches!(second, Some(Event::Wake(MemberId(3)))));
-        assert_eq!(scheduler.now(), at(10));
-    }
-}

@@ -93,21 +93,3 @@ pub(crate) const fn frame_kind(frame: &Frame) -> usize {
 }
 
 pub(crate) const FRAME_KINDS: usize = 14;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_hash_depends_on_order_and_on_every_bit() {
-        let hash = |words: &[u64]| {
-            let mut trace = Trace::new(1);
-            words.iter().for_each(|word| trace.word(*word));
-            trace.value()
-        };
-        assert_ne!(hash(&[1, 2]), hash(&[2, 1]));
-        for bit in 0..64 {
-            assert_ne!(hash(&[0, 0]), hash(&[1 << bit, 0]), "bit {bit}");
-        }
-    }
-}

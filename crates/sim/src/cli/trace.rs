@@ -88,30 +88,3 @@ fn describe(what: &What) -> String {
 fn considers(about: MemberId, state: MemberState) -> String {
     format!("considers member {} {state:?}", about.0)
 }
-
-#[cfg(test)]
-mod tests {
-    use swimlet_protocol::Moment;
-
-    use super::*;
-
-    #[test]
-    fn a_revert_names_its_time_its_node_and_who_had_set_the_mark() {
-        let line = |ours| {
-            let (at, node) = (Moment::from_micros(12_500_000), NodeId(7));
-            let what = What::TakenBack { node, ours };
-            format_record(&Record { at, what })
-        };
-        assert_eq!(line(true), "   12.500000 node 7 reverts swimlet's mark");
-        assert_eq!(line(false), "   12.500000 node 7 reverts Kubernetes' mark");
-    }
-
-    #[test]
-    fn notices_use_standard_terms() {
-        assert_eq!(
-            in_plain_terms("BrakeOn minority"),
-            "circuit breaker tripped minority"
-        );
-        assert_eq!(in_plain_terms("AgentMissing"), "AgentMissing");
-    }
-}

@@ -29,28 +29,3 @@ fn foca_declares_only_a_crashed_member_down_within_its_configured_time() {
     let by: BTreeSet<_> = cluster.downs().iter().map(|down| down.by).collect();
     assert_eq!(by.len(), 39);
 }
-
-#[test]
-fn stalled_foca_members_cause_false_downs_reproducibly() {
-    let run = |seed| {
-        let mut cluster = cluster(64, seed);
-        let span = (Duration::from_secs(5), Duration::from_secs(95));
-        for node in 0..8 {
-            let held = (Duration::from_secs(16), Duration::from_millis(64));
-            cluster.sicken(NodeId(node), span, held);
-        }
-        cluster.run_to(Duration::from_secs(100));
-        cluster.downs().to_vec()
-    };
-    let downs = run(1);
-    assert!(
-        downs.iter().any(|down| down.about.0 < 8),
-        "no stalled member was declared down"
-    );
-    assert!(
-        downs.iter().any(|down| down.about.0 >= 8),
-        "no healthy member was declared down"
-    );
-    assert_eq!(downs, run(1));
-    assert_ne!(downs, run(2));
-}

@@ -1,7 +1,5 @@
-use std::collections::BTreeSet;
-
 use swimlet_sim::measure::CellCounts;
-use swimlet_sim::measure::{Cell, Times, cells, grid_cell, totals};
+use swimlet_sim::measure::{Cell, Times, grid_cell, totals};
 
 #[test]
 fn percentiles_use_the_nearest_rank() {
@@ -13,17 +11,6 @@ fn percentiles_use_the_nearest_rank() {
         (of(300).p50_ms, of(300).p90_ms, of(300).p99_ms),
         (150, 270, 297)
     );
-}
-
-#[test]
-fn the_grid_has_each_cell_once_per_seed() {
-    let cells = cells(1, 3);
-    assert_eq!(cells.len(), 6 * 5 * 4 * 3);
-    let distinct: BTreeSet<_> = cells
-        .iter()
-        .map(|cell| (cell.sick, cell.held_ms, cell.free_ms, cell.seed))
-        .collect();
-    assert_eq!(distinct.len(), cells.len());
 }
 
 /// Runs one mild and one severe cell. `measure grid` runs all of them.

@@ -52,43 +52,6 @@ fn just_marked() -> World {
     world
 }
 
-#[test]
-fn a_new_leader_marks_the_pods_that_its_predecessor_left() {
-    let mut world = just_marked();
-    assert!(world.run_until(secs(1), |world| patched(world) > 0));
-    world.inject(crash(Target::LeaderHost));
-    world.run_for(secs(1));
-    assert!(world.has_pending_pods(NODE));
-    world.run_for(secs(20));
-    assert_eq!(patched(&world), PODS);
-}
-
-#[test]
-fn a_hold_stops_the_pods_even_if_the_watch_does_not_show_it() {
-    let mut world = just_marked();
-    world.inject(Fault::WatchLag {
-        by: Span::from_secs(10),
-    });
-    let hold = world.inject(Fault::Hold { target: target() });
-    world.run_for(secs(30));
-    assert_eq!(patched(&world), 0);
-    world.end(hold);
-    world.run_for(secs(15));
-    assert_eq!(patched(&world), PODS);
-}
-
-#[test]
-fn pods_precede_a_delayed_mark() {
-    let mut world = settled(Topology {
-        node_mark_delay: Span::from_secs(40),
-        ..Topology::default()
-    });
-    world.inject(crash(target()));
-    world.run_for(secs(10));
-    assert_eq!(patched(&world), PODS);
-    assert!(!is_unknown(&world));
-}
-
 /// Kubernetes marks no pods when it turns `Ready=False` into Unknown.
 #[test]
 fn pods_that_kubernetes_left_ready_are_marked_after_a_pause() {

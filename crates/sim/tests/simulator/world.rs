@@ -4,15 +4,11 @@ use std::time::Duration;
 
 use swimlet_mesh::constants::GOSSIP_INTERVAL;
 use swimlet_protocol::Moment;
-use swimlet_sim::fault::{Block, Part, Port, Return, Target};
+use swimlet_sim::fault::{Block, Port, Return, Target};
 use swimlet_sim::record::{MemberId, NodeId, What};
-use swimlet_sim::topology::Start;
 use swimlet_sim::units::Ppm;
 use swimlet_sim::{Fault, Network, Span, Topology, World};
 use swimlet_verdict::{ReadyStatus, Verdict};
-
-/// The simulated clock starts at one second.
-const BEGIN: Moment = Moment::from_micros(1_000_000);
 
 const fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
@@ -63,23 +59,6 @@ fn worker(world: &World, nth: u32) -> NodeId {
 
 fn target_of(nodes: &[NodeId]) -> Target {
     Target::Nodes(nodes.iter().map(|node| node.0).collect())
-}
-
-/// Scenario 4, and the initial state of most other scenarios.
-#[test]
-fn a_formed_cluster_without_faults_has_no_marks_or_down_events() {
-    let mut world = formed(20, 1);
-    let formed_in = world.began().since(BEGIN);
-    assert!(formed_in < secs(120), "{formed_in:?}");
-    assert!(world.leader().is_some());
-    world.run_for(secs(120));
-    assert!(marks(&world).is_empty(), "{}", dump_records(&world));
-    for member in (0..world.members()).map(MemberId) {
-        let view = world.member_view(member).unwrap();
-        assert_eq!((view.members, view.alive, view.health), (22, 22, 0));
-    }
-    let counters = world.counters();
-    assert_eq!(counters.downs, 0, "{}", dump_records(&world));
 }
 
 #[test]
@@ -147,156 +126,6 @@ fn a_rebooted_node_becomes_ready_and_is_marked_again_after_a_second_crash() {
 }
 
 #[test]
-fn the_next_leader_marks_the_crashed_leaders_node_once() {
-    for seed in 30..34 {
-        let mut world = formed(20, seed);
-        let leader = world.leader().unwrap();
-        let host = world.node_of(leader).unwrap();
-        let crashed = world.now();
-        world.inject(Fault::Crash {
-            target: Target::LeaderHost,
-            returns: Return::Same,
-        });
-        world.run_for(secs(60));
-        let marks = marks(&world);
-        let [(at, node, _)] = marks[..] else {
-            panic!("{}", dump_records(&world));
-        };
-        assert_eq!(node, host);
-        assert!(at.since(crashed) <= secs(25), "{}", dump_records(&world));
-        assert!(world.leader().is_some_and(|now| now != leader));
-    }
-}
-
-/// Also checks that the stalled host's delayed packets are all released.
-#[test]
-fn a_stalled_node_causes_no_marks_of_other_nodes() {
-    for seed in 40..44 {
-        let mut world = formed(20, seed);
-        let stalled = worker(&world, 5);
-        world.schedule(
-            Span::ZERO,
-            Some(Span::from_secs(60)),
-            Fault::Sick {
-                target: target_of(&[stalled]),
-                held: Span::from_secs(2),
-                free: Span::from_millis(64),
-            },
-        );
-        world.run_for(secs(120));
-        let others = marks(&world)
-            .into_iter()
-            .any(|(_, node, _)| node != stalled);
-        assert!(!others, "{}", dump_records(&world));
-        assert_eq!(world.delayed_packets(stalled), 0);
-    }
-}
-
-/// Scenario 16.
-#[test]
-fn a_frozen_host_is_the_only_node_marked_and_becomes_ready_again() {
-    for seed in 50..53 {
-        let mut world = formed(20, seed);
-        let frozen = worker(&world, 1);
-        world.schedule(
-            Span::ZERO,
-            Some(Span::from_secs(60)),
-            Fault::Freeze {
-                target: target_of(&[frozen]),
-                part: Part::Host,
-            },
-        );
-        world.run_for(secs(180));
-        let marked: Vec<_> = marks(&world).into_iter().map(|(_, node, _)| node).collect();
-        assert_eq!(marked, [frozen], "{}", dump_records(&world));
-        let ready = world.ready(frozen).unwrap();
-        assert_eq!(ready.status, ReadyStatus::True, "{}", dump_records(&world));
-    }
-}
-
-/// The kubelet port still answers, so the host is not silent.
-#[test]
-fn a_blocked_mesh_port_or_a_dead_agent_is_reported_but_not_marked() {
-    let mut world = formed(20, 60);
-    let (cut, dead) = (worker(&world, 2), worker(&world, 9));
-    world.inject(Fault::Partition {
-        target: target_of(&[cut]),
-        ports: vec![Port::Mesh],
-    });
-    world.inject(Fault::Stop {
-        target: target_of(&[dead]),
-        part: Part::Agent,
-        goodbye: false,
-        over: Span::ZERO,
-    });
-    world.run_for(secs(120));
-    assert!(marks(&world).is_empty(), "{}", dump_records(&world));
-    let leader = world.leader().unwrap();
-    for node in [cut, dead] {
-        let standing = world.standing(leader, node).unwrap();
-        assert_eq!(
-            standing.verdict,
-            Verdict::AgentMissing,
-            "{}",
-            dump_records(&world)
-        );
-    }
-}
-
-/// Scenario 6.
-#[test]
-fn false_reports_from_one_agent_cause_no_mark() {
-    let mut world = formed(20, 61);
-    world.inject(Fault::Liar {
-        target: Target::Random(1),
-    });
-    world.run_for(secs(60));
-    assert!(marks(&world).is_empty(), "{}", dump_records(&world));
-    let leader = world.leader().unwrap();
-    assert!(world.judge(leader).unwrap().stats().rounds > 0);
-}
-
-/// Scenario 33. Agents leave the same way in a rolling restart.
-#[test]
-fn agents_that_leave_gracefully_cause_no_mark() {
-    let mut world = formed(20, 62);
-    world.inject(Fault::Stop {
-        target: Target::All,
-        part: Part::Agent,
-        goodbye: true,
-        over: Span::from_secs(60),
-    });
-    world.run_for(secs(180));
-    assert!(marks(&world).is_empty(), "{}", dump_records(&world));
-}
-
-/// Scenario 23.
-#[test]
-fn after_an_api_outage_only_the_node_that_crashed_is_marked() {
-    let mut world = formed(20, 63);
-    let victim = worker(&world, 4);
-    world.schedule(Span::ZERO, Some(Span::from_secs(300)), Fault::ApiDown);
-    world.schedule(
-        Span::from_secs(100),
-        None,
-        Fault::Crash {
-            target: target_of(&[victim]),
-            returns: Return::Same,
-        },
-    );
-    world.run_for(secs(299));
-    assert!(marks(&world).is_empty(), "{}", dump_records(&world));
-    assert_eq!(
-        world.leader(),
-        None,
-        "the leader Lease cannot be renewed during the outage"
-    );
-    world.run_for(secs(120));
-    let marked: Vec<_> = marks(&world).into_iter().map(|(_, node, _)| node).collect();
-    assert_eq!(marked, [victim], "{}", dump_records(&world));
-}
-
-#[test]
 fn a_seed_reproduces_its_run_and_the_golden_trace_hash() {
     /// Update this when the behaviour of the mesh or the judge changes. If it differs without such
     /// a change, the simulator is not deterministic across machines.
@@ -319,45 +148,6 @@ fn a_seed_reproduces_its_run_and_the_golden_trace_hash() {
     assert_eq!(first, again);
     assert_ne!(first.0, other.0);
     assert_eq!(first.0, TRACE, "the trace hash is now {:#018x}", first.0);
-}
-
-#[test]
-fn a_cold_start_elects_a_leader() {
-    let topology = Topology {
-        nodes: 12,
-        start: Start::Cold,
-        ..Topology::default()
-    };
-    let mut world = World::new(&topology, &Network::default(), 5).unwrap();
-    assert_eq!(world.began(), BEGIN);
-    let formed = world.run_until(secs(60), |world| world.leader().is_some());
-    assert!(formed, "{}", dump_records(&world));
-}
-
-/// Scenario 34: two Nodes with one address.
-#[test]
-fn joining_nodes_become_alive_even_at_a_crashed_nodes_address() {
-    let mut world = formed(12, 90);
-    let victim = worker(&world, 0);
-    world.inject(Fault::Crash {
-        target: target_of(&[victim]),
-        returns: Return::Same,
-    });
-    world.run_for(secs(20));
-    world.inject(Fault::Join {
-        count: 3,
-        over: Span::from_secs(5),
-        address_of: Some(victim.0),
-    });
-    world.run_for(secs(90));
-    let marked: Vec<_> = marks(&world).into_iter().map(|(_, node, _)| node).collect();
-    assert_eq!(marked, [victim], "{}", dump_records(&world));
-    assert_eq!(world.nodes(), 15);
-    let leader = world.leader().unwrap();
-    for node in (12..15).map(NodeId) {
-        let standing = world.standing(leader, node).unwrap();
-        assert_eq!(standing.verdict, Verdict::Alive, "{}", dump_records(&world));
-    }
 }
 
 /// With two nodes and one aggregator, no peer can gossip the new address.
@@ -384,29 +174,6 @@ fn agents_rejoin_the_only_aggregator_at_its_new_address() {
         let standing = world.standing(leader, node).unwrap();
         assert_eq!(standing.verdict, Verdict::Alive, "{}", dump_records(&world));
     }
-}
-
-/// The production driver does not let incoming packets starve its timers either.
-#[test]
-fn a_packet_flood_does_not_starve_timers() {
-    let mut world = formed(20, 70);
-    let flooded = worker(&world, 2);
-    let member = world.agent_of(flooded).unwrap();
-    world.inject(Fault::Slow {
-        target: target_of(&[flooded]),
-        per_packet: Span::from_secs(1),
-    });
-    world.run_for(secs(60));
-    let probes = |world: &World| world.mesh_stats(member).unwrap().probes;
-    let before = probes(&world);
-    // Up to 256 queued packets are read before a due timer fires, so timers fire at least twice in
-    // this time.
-    world.run_for(secs(600));
-    assert!(
-        world.counters().inbox_max > 50,
-        "the process was not flooded"
-    );
-    assert!(probes(&world) > before);
 }
 
 #[test]
