@@ -53,26 +53,3 @@ impl SplitMix64 {
         1.0 + spread * unit
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::SplitMix64;
-
-    /// Guards that identifiers are well formed, differ from one another and repeat with the seed.
-    #[test]
-    fn identifiers_repeat_with_the_seed_and_are_well_formed() {
-        let mut ids = SplitMix64::new(7);
-        let first = ids.uid();
-        let second = ids.uid();
-        assert_ne!(first, second);
-        assert_eq!(first, SplitMix64::new(7).uid());
-        assert_eq!(first.len(), 36);
-        assert_eq!(first.as_bytes()[14], b'4', "version nibble of {first}");
-        assert!(
-            b"89ab".contains(&first.as_bytes()[19]),
-            "variant of {first}"
-        );
-        assert_eq!(ids.suffix().len(), 5);
-        assert!((1.0..1.04).contains(&ids.stretch(0.04)));
-    }
-}

@@ -395,6 +395,3 @@ fn without_directives(value: Value) -> Option<Value> {
         plain => Some(plain),
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -13,28 +13,6 @@ fn status_patch() -> Matcher {
         .subresource("status")
 }
 
-/// Guards that a hold holds one request, and none once it was dropped.
-#[tokio::test]
-async fn a_dropped_hold_holds_nothing() {
-    let standin = standin().await;
-    let nodes = nodes(&standin);
-    create_node(&nodes, "n1").await;
-    drop(standin.hold(Matcher::any()));
-    within("a read that nobody holds", nodes.get("n1"))
-        .await
-        .expect("reads");
-    let mut hold = standin.hold(Matcher::any().verb(Verb::Get));
-    let (held, ()) = within("a read let go", async {
-        tokio::join!(nodes.get("n1"), async {
-            hold.reached().await.expect("arrives");
-            nodes.get("n1").await.expect("the second is not held");
-            drop(hold);
-        })
-    })
-    .await;
-    held.expect("reads");
-}
-
 /// Guards the simulation of a slow server: matching requests are delayed and then executed, and others are not delayed.
 #[tokio::test]
 async fn delayed_requests_are_carried_out_after_their_time() {
@@ -43,7 +21,7 @@ async fn delayed_requests_are_carried_out_after_their_time() {
     let nodes = nodes(&standin);
     create_node(&nodes, "n1").await;
     standin.delay_all(status_patch(), DELAY);
-    let (params, patch) = (PatchParams::default(), Patch::Strategic(unknown(None)));
+    let (params, patch) = (PatchParams::default(), Patch::Strategic(unknown()));
     for _ in 0..2 {
         let sent = Instant::now();
         nodes

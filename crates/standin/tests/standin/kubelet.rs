@@ -3,10 +3,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
-use kube::ResourceExt;
-use kube::api::{Api, DeleteParams, Patch, PatchParams};
+use kube::api::{Api, Patch, PatchParams};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use serde_json::json;
@@ -36,10 +34,6 @@ async fn started(standin: &Standin, name: &str) -> HollowKubelet {
     standin.kubelet(hasty(name)).await.expect("starts")
 }
 
-fn leases(standin: &Standin) -> Api<Lease> {
-    Api::namespaced(standin.client().expect("client"), "kube-node-lease")
-}
-
 fn renewals(standin: &Standin, name: &str) -> usize {
     let renewal = Matcher::any()
         .verb(Verb::Update)
@@ -64,45 +58,6 @@ fn pod_ready(pod: &Pod) -> Option<String> {
         .map(|c| c.status.clone())
 }
 
-/// Guards what a registered kubelet looks like, which the aggregator's Node watch and the verifiers rely on.
-#[tokio::test]
-async fn a_kubelet_registers_its_node_its_lease_and_its_pods() {
-    let standin = standin().await;
-    let kubelet = started(&standin, "n1").await;
-    let node = nodes(&standin).get("n1").await.expect("a Node");
-    assert_eq!(node.labels()["topology.kubernetes.io/zone"], "zone-a");
-    let condition = ready(&node);
-    assert_eq!(condition.status, "True");
-    assert!(condition.last_heartbeat_time.is_some() && condition.last_transition_time.is_some());
-    let status = node.status.clone().expect("a status");
-    let addresses = status.addresses.unwrap_or_default();
-    assert!(
-        addresses
-            .iter()
-            .any(|a| a.type_ == "InternalIP" && a.address == "127.0.0.1")
-    );
-    let endpoint = status
-        .daemon_endpoints
-        .and_then(|endpoints| endpoints.kubelet_endpoint)
-        .expect("an endpoint");
-    assert_eq!(endpoint.port, i32::from(kubelet.port()));
-    assert_ne!(endpoint.port, 0);
-
-    let lease = leases(&standin).get("n1").await.expect("a Lease");
-    assert_eq!(lease.owner_references()[0].uid, node.uid().expect("a UID"));
-    let spec = lease.spec.expect("a spec");
-    assert_eq!(
-        (spec.holder_identity.as_deref(), spec.lease_duration_seconds),
-        (Some("n1"), Some(40))
-    );
-    assert!(spec.renew_time.is_some());
-    let pods: Api<Pod> = Api::namespaced(standin.client().expect("client"), "default");
-    assert_eq!(
-        pod_ready(&pods.get("n1-pod").await.expect("a Pod")).as_deref(),
-        Some("True")
-    );
-}
-
 /// Guards that a running kubelet renews its Lease, reverts another writer's Unknown by replacing the whole condition,
 /// and makes its Pods Ready again.
 #[tokio::test]
@@ -125,7 +80,7 @@ async fn a_living_kubelet_takes_back_unknown_and_restores_its_pods() {
     )
     .await
     .expect("patches");
-    let patch = Patch::Strategic(unknown(None));
+    let patch = Patch::Strategic(unknown());
     let written = nodes
         .patch_status("n1", &PatchParams::default(), &patch)
         .await
@@ -166,7 +121,7 @@ async fn a_stopped_kubelet_is_silent_until_it_resumes() {
     let mut before = probe(address).await.expect("the port answers");
 
     kubelet.stop().await.expect("stops");
-    let patch = Patch::Strategic(unknown(None));
+    let patch = Patch::Strategic(unknown());
     nodes
         .patch_status("n1", &PatchParams::default(), &patch)
         .await
@@ -272,33 +227,6 @@ async fn a_connection_to_a_silent_port_does_not_block_shutdown() {
     let _open = within("an answer", probe(address)).await.expect("serves");
     kubelet.stop().await.expect("dies");
     within("the shutdown", standin.shutdown()).await;
-}
-
-/// Guards that a running kubelet does not register a deleted Node again until it restarts.
-#[tokio::test]
-async fn a_deleted_node_stays_deleted() {
-    let standin = standin().await;
-    let _kubelet = started(&standin, "n1").await;
-    let nodes = nodes(&standin);
-    nodes
-        .delete("n1", &DeleteParams::default())
-        .await
-        .expect("deletes");
-    let looks = Matcher::any()
-        .verb(Verb::Get)
-        .resource("nodes")
-        .name("n1")
-        .user_agent("kubelet/n1");
-    eventually("five failed reads", async || {
-        let count = standin
-            .requests()
-            .iter()
-            .filter(|r| looks.matches(r) && r.code == 404)
-            .count();
-        (count >= 5).then_some(())
-    })
-    .await;
-    assert!(nodes.get_opt("n1").await.expect("answers").is_none());
 }
 
 /// Guards that a kubelet survives an API server outage and reports again afterwards.

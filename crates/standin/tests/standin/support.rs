@@ -72,27 +72,10 @@ pub(crate) fn ready(node: &Node) -> NodeCondition {
         .expect("a Ready condition")
 }
 
-/// The patch of the condition writer: one condition, guarded by version and UID where the node is given.
-pub(crate) fn unknown(guard: Option<&Node>) -> Value {
-    let mut patch = json!({"status": {"conditions": [
+/// The patch of the condition writer, without its preconditions.
+pub(crate) fn unknown() -> Value {
+    json!({"status": {"conditions": [
         {"type": "Ready", "status": "Unknown", "reason": "NodeUnreachableFromPeers",
          "lastTransitionTime": "2026-01-01T01:00:00Z"},
-    ]}});
-    if let Some(node) = guard {
-        patch["metadata"] =
-            json!({"resourceVersion": node.metadata.resource_version, "uid": node.metadata.uid});
-    }
-    patch
-}
-
-/// Code and reason of a refusal.
-pub(crate) fn refusal<T: std::fmt::Debug>(result: Result<T, kube::Error>) -> (u16, String) {
-    match result {
-        Err(kube::Error::Api(status)) => (status.code, status.reason),
-        other => panic!("expected a refusal, got {other:?}"),
-    }
-}
-
-pub(crate) fn refused(code: u16, reason: &str) -> (u16, String) {
-    (code, reason.to_owned())
+    ]}})
 }

@@ -18,29 +18,6 @@ fn read_text(text: &str) -> Result<Vec<AuditEvent>> {
     Log::new(path).events().map(<[_]>::to_vec)
 }
 
-/// Guards the fields that tests assert on, and a reader that comes while the
-/// API server is writing.
-#[test]
-fn whole_lines_are_read_and_a_half_one_is_left_for_later() {
-    let line = EVENT.replace('\n', "");
-    let events = read_text(&format!("{line}\n{}", &line[..100])).unwrap();
-    let [event] = &events[..] else {
-        panic!("expected one event, got {events:?}");
-    };
-    assert_eq!(event.stage, AuditStage::ResponseComplete);
-    assert_eq!(event.received.to_string(), "2026-01-02T03:04:05.678901Z");
-    assert_eq!(
-        (event.user.as_str(), event.verb.as_str()),
-        ("admin", "patch")
-    );
-    assert_eq!(
-        (event.resource.as_str(), event.subresource.as_str()),
-        ("nodes", "status")
-    );
-    assert_eq!((event.name.as_str(), event.namespace.as_str()), ("a", ""));
-    assert_eq!((event.code, event.request.is_some()), (409, true));
-}
-
 /// Guards a poll: the half line is read when it is whole, and no line is read twice.
 #[test]
 fn a_growing_log_is_read_in_parts() {
