@@ -125,18 +125,6 @@ impl ControlPlane {
         self.first_server().service(Component::Etcd.name())
     }
 
-    /// The processes of all API servers and etcd members.
-    ///
-    /// # Errors
-    /// Before they were started.
-    pub fn server_processes(&self) -> Result<Vec<Process>> {
-        let names = [Component::ApiServer, Component::Etcd].map(Component::name);
-        let servers = self.servers.iter();
-        servers
-            .flat_map(|server| names.map(|name| server.service(name)))
-            .collect()
-    }
-
     /// Where the first etcd member serves its clients and `/metrics`, in the clear.
     #[must_use]
     pub fn etcd_address(&self) -> SocketAddr {

@@ -76,12 +76,6 @@ impl Process {
         self.0.pid
     }
 
-    /// The file that holds its standard output and error.
-    #[must_use]
-    pub fn log_path(&self) -> &Path {
-        &self.0.log
-    }
-
     /// What it has written so far; empty if the log cannot be read.
     #[must_use]
     pub fn log(&self) -> String {

@@ -51,15 +51,6 @@ impl Host {
         self.add_rules(&[(Direction::In, rule)])
     }
 
-    /// Answers RST for the TCP `port` of this host, as a firewall's REJECT does.
-    ///
-    /// # Errors
-    /// As for [`Host::block_udp`].
-    pub fn reject_tcp(&self, port: u16) -> Result<()> {
-        let rule = format!("tcp dport {port} reject with tcp reset");
-        self.add_rules(&[(Direction::In, rule)])
-    }
-
     /// Answers everything from other hosts with an ICMP "administratively prohibited".
     ///
     /// # Errors
@@ -95,14 +86,6 @@ impl Host {
         let (address, port) = (server.ip(), server.port());
         let rule = format!("meta skuid 0 ip daddr {address} tcp dport {port} drop");
         self.add_rules(&[(Direction::Out, rule)])
-    }
-
-    /// Drops everything that goes `direction`, but not what is local.
-    ///
-    /// # Errors
-    /// As for [`Host::block_udp`].
-    pub fn drop_all_packets(&self, direction: Direction) -> Result<()> {
-        self.drop_packets(direction, 100)
     }
 
     /// Drops each packet that goes `direction` with a chance of `percent` in 100.
