@@ -42,7 +42,8 @@ impl Results {
             default_parent.join(format!("scale-{commit}")),
             Path::to_owned,
         );
-        std::fs::create_dir_all(&folder)
+        let folder = std::fs::create_dir_all(&folder)
+            .and_then(|()| folder.canonicalize())
             .with_context(|| format!("cannot create {}", folder.display()))?;
         let results = Self {
             folder,
