@@ -154,9 +154,15 @@ impl Aggregator {
         self.cpu_limit.insert(limit).add(self.process.pid())
     }
 
+    /// Needs no open file. After a stall, the agents' reconnections can use up all of them for a moment.
+    pub(super) fn ensure_running(&self) -> Result<()> {
+        ensure!(self.process.is_running(), "{:?} has exited", self.process);
+        Ok(())
+    }
+
     /// Returns the peak resident memory since the process started. Fails if it has exited.
     pub(super) fn peak_mb(&self) -> Result<f64> {
-        ensure!(self.process.is_running(), "{:?} has exited", self.process);
+        self.ensure_running()?;
         let status = procfs::process::Process::new(self.process.pid().cast_signed())?.status()?;
         Ok(status.vmhwm.context("/proc reports no peak memory")? as f64 * 1_024.0 / 1e6)
     }

@@ -1,6 +1,7 @@
 //! The faults that the kernel injects: CPU starvation, packet loss and CPU limits. All need root.
 
-use std::fs;
+use std::fs::{self, File};
+use std::io::{Seek, read_to_string};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,7 +11,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use swimlet_rig::{metric, output_of};
 use swimlet_telemetry::clock;
 
-use crate::machine::{Watch, cores, now};
+use crate::machine::{cores, descendants, now};
 
 /// Enough to outweigh all of the cluster's threads.
 const LOOPS_PER_CORE: usize = 4;
@@ -32,7 +33,13 @@ pub(super) fn occupy_cores(time: Duration) -> Result<f64> {
         // On Linux, it applies to the calling thread and to those that it starts.
         rustix::process::setpriority_process(None, HIGHEST_PRIORITY)
             .context("cannot raise the priority of the busy loops; run as root")?;
-        let watch = Watch::start();
+        // After the stall, no further file may be available.
+        let stats = Vec::from_iter(
+            descendants()
+                .chain([std::process::id()])
+                .filter_map(|pid| File::open(format!("/proc/{pid}/stat")).ok()),
+        );
+        let before = cpu_s(&stats)?;
         let taken: f64 = std::thread::scope(|scope| {
             let loops =
                 Vec::from_iter((0..cores() as usize * LOOPS_PER_CORE).map(|_| scope.spawn(spin)));
@@ -41,11 +48,19 @@ pub(super) fn occupy_cores(time: Duration) -> Result<f64> {
                 .filter_map(|thread| thread.join().ok())
                 .sum()
         });
-        let load = watch.load();
-        Ok(1.0 - taken / (load.own * load.seconds))
+        Ok(1.0 - taken / (cpu_s(&stats)? - before))
     };
     let outcome = std::thread::scope(|scope| scope.spawn(occupy).join());
     outcome.map_err(|_| anyhow!("the busy loops panicked"))?
+}
+
+/// Returns the CPU time of the processes with these `/proc/PID/stat` files.
+fn cpu_s(stats: &[File]) -> Result<f64> {
+    let of_process = |mut stat: &File| {
+        stat.rewind()?;
+        Ok(swimlet_report::cpu_of_s(&read_to_string(stat)?, 2))
+    };
+    stats.iter().map(of_process).sum()
 }
 
 /// A firewall rule that drops all UDP to the cluster's addresses, until this value is dropped.

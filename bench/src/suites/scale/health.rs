@@ -70,7 +70,9 @@ impl Scale<'_> {
     ) -> Result<f64> {
         let mut true_since = None;
         loop {
-            self.peak_mb()?;
+            self.aggregators
+                .iter()
+                .try_for_each(Aggregator::ensure_running)?;
             true_since = condition(self)
                 .await
                 .then(|| true_since.unwrap_or_else(now));
