@@ -87,7 +87,7 @@ impl Facts {
                 request: PodRequest::Sent,
                 has_open_request: false,
                 echo: PodEcho::NotAwaited,
-                may_renew_despite_stalled_watch: false,
+                watch_may_be_stalled: false,
                 is_sample_unanswered: false,
                 can_be_asked_now: true,
                 latest_try: lasting(0),

@@ -22,7 +22,8 @@ pub enum Wait {
     NoWitness,
     /// There is no other evidence, or the shorter waits cannot be trusted.
     Full,
-    /// Replaces [`Self::Full`] for an unreachable node just after an API server was lost.
+    /// Replaces [`Self::Full`] for an unreachable node just after an API server was lost. It also replaces the
+    /// waits with witnesses if the node outlived that server.
     ApiLoss,
     /// Replaces all others if, in addition, an unreachable node has echoed.
     DeafWatch,

@@ -26,8 +26,8 @@ pub(crate) struct Kubelet {
     /// The API server has accepted a request whose silence counts, and no echo has come.
     pub(crate) has_open_request: bool,
     pub(crate) echo: PodEcho,
-    /// It outlived an API server, so its watch may be stalled, and its Lease renewal is not overdue yet.
-    pub(crate) may_renew_despite_stalled_watch: bool,
+    /// It outlived an API server, so its watch may be stalled. It has not missed a default Lease's renewal.
+    pub(crate) watch_may_be_stalled: bool,
     /// The rate limit postponed its request, and a sample of its zone left theirs unanswered.
     pub(crate) is_sample_unanswered: bool,
     /// It would be bound to echo a request through its pod, and other kubelets are echoing.
@@ -137,8 +137,7 @@ impl View<'_> {
                 .or(node.node_request_since())
                 .is_some(),
             echo,
-            may_renew_despite_stalled_watch: self.outlived_api_server(node)
-                && self.awaits_renewal(node),
+            watch_may_be_stalled: self.watch_may_be_stalled(node),
             is_sample_unanswered: sample_is_silent || self.echoes.sample_unanswered(node).is_some(),
             can_be_asked_now: self.can_ask(node),
             echo_due_after: self.echoes.slowest(now).clamp(ECHO_FLOOR, STATUS_LOOP),
@@ -254,7 +253,7 @@ impl View<'_> {
         let lost = self.echoes.api_server_was_lost(self.now);
         match usual {
             _ if is_missed && self.echoes.stalled_watches_are_likely(self.now) => Wait::DeafWatch,
-            Wait::Witness | Wait::CutOff => usual,
+            Wait::Witness | Wait::CutOff if !self.watch_may_be_stalled(node) => usual,
             _ if is_missed && lost => Wait::ApiLoss,
             // After either of these, control requests would not reveal a single stalled watch.
             _ if lost || self.echoes.is_partitioned(self.now) => Wait::Full,
@@ -278,6 +277,14 @@ impl View<'_> {
         let lost_at = self.echoes.api_server_lost_at();
         self.echoes.api_server_was_lost(self.now)
             && node.suspected_at() > lost_at.map(|at| at + NOTICED_TOGETHER_WITHIN)
+    }
+
+    /// Whether a lost API server may hide requests from the kubelet. That lasts until its watch has
+    /// recovered, unless it misses a default Lease's renewal. A control plane node uses its own server.
+    fn watch_may_be_stalled(&self, node: &Node) -> bool {
+        let renews_rarely = !node.heartbeats.renews_within(RENEWAL_SEEN_WITHIN);
+        self.outlived_api_server(node)
+            && (self.awaits_renewal(node) || (renews_rarely && !node.control_plane))
     }
 
     /// Whether the kubelet may have a stalled watch, and would soon show itself by renewing its Lease.

@@ -27,7 +27,7 @@ pub(crate) enum ChanceToObject {
 /// Protects a live node behind a firewall, which looks crashed to witnesses. Its kubelet must have left an
 /// *accepted* request unanswered or missed a renewal: a request that failed never reached it. With
 /// neither, it gets Kubernetes' grace period, and the full wait for a request through its Node. A stalled
-/// watch hides a request too, so a kubelet that outlived an API server may first renew a default Lease.
+/// watch hides a request too, so a kubelet that outlived an API server may first recover or renew its Lease.
 ///
 /// It also protects a kubelet that the API server throttles. Its proof check and its pod's echo then fail,
 /// but its Node's status has the priority of its Lease. So a host that answers is asked there too.
@@ -53,7 +53,7 @@ pub(crate) fn chance_to_object(facts: &Facts, mark: Ruling) -> ChanceToObject {
     let node_wait_is_over = !kubelet.awaits_node_echo();
     if may_still_echo || kubelet.request == PodRequest::Pending {
         ChanceToObject::AwaitsEcho
-    } else if (kubelet.echo == PodEcho::Overdue && !kubelet.may_renew_despite_stalled_watch)
+    } else if (kubelet.echo == PodEcho::Overdue && !kubelet.watch_may_be_stalled)
         || kubelet.is_sample_unanswered
         || kubelet.missed_renewal
         || (time_to_object(mark.silence) >= IN_TREE_GRACE && node_wait_is_over)

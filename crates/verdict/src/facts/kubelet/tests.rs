@@ -123,20 +123,20 @@ fn a_kubelet_whose_watch_may_be_stalled_gets_the_time_to_renew_its_lease() {
 }
 
 #[test]
-fn only_a_kubelet_that_outlived_an_api_server_may_renew_despite_stalled_watch() {
+fn only_a_kubelet_that_outlived_an_api_server_may_have_a_stalled_watch() {
     let mut scene = Scene::new(|node| node.ask(96));
     scene.node.open_case(at(95));
     scene.node.read_lease(96, 0);
-    let may_renew = |scene: &Scene| kubelet(scene).may_renew_despite_stalled_watch;
-    assert!(!may_renew(&scene));
+    let may_be_stalled = |scene: &Scene| kubelet(scene).watch_may_be_stalled;
+    assert!(!may_be_stalled(&scene));
     let mut long_after = scene.clone();
     long_after.echoes.lose_api_server(at(50));
     long_after.node.renew_lease(98);
-    assert!(!may_renew(&long_after));
+    assert!(!may_be_stalled(&long_after));
     scene.echoes.lose_api_server(at(89));
     each_prevents(
         &scene,
-        may_renew,
+        may_be_stalled,
         &[
             |scene| scene.echoes.lose_api_server(at(90)),
             |scene| scene.node.control_plane = true,

@@ -52,7 +52,7 @@ fn crash(change: fn(&mut Due)) -> Due {
 
 #[test]
 fn a_request_that_a_stalled_watch_may_hide_is_no_chance_to_object() {
-    let due = crash(|due| due.facts.kubelet.may_renew_despite_stalled_watch = true);
+    let due = crash(|due| due.facts.kubelet.watch_may_be_stalled = true);
     assert_eq!(due.chance(), ChanceToObject::AwaitsRenewal);
 }
 
