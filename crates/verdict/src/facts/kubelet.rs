@@ -279,8 +279,8 @@ impl View<'_> {
             && node.suspected_at() > lost_at.map(|at| at + NOTICED_TOGETHER_WITHIN)
     }
 
-    /// Whether a lost API server may hide requests from the kubelet. That lasts until its watch has
-    /// recovered, unless it misses a default Lease's renewal. A control plane node uses its own server.
+    /// Whether a lost API server may hide requests from the kubelet. With a default Lease, that ends
+    /// once a renewal is overdue. A control plane node uses its own server.
     fn watch_may_be_stalled(&self, node: &Node) -> bool {
         let renews_rarely = !node.heartbeats.renews_within(RENEWAL_SEEN_WITHIN);
         self.outlived_api_server(node)
