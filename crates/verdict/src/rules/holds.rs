@@ -51,10 +51,10 @@ pub(crate) fn chance_to_object(facts: &Facts, mark: Ruling) -> ChanceToObject {
         && time_to_object(failure) < Wait::Full.duration();
     // A hold, a pause or observe mode may have delayed the request through the Node.
     let node_wait_is_over = !kubelet.awaits_node_echo();
+    let is_unanswered = kubelet.echo == PodEcho::Overdue || kubelet.is_sample_unanswered;
     if may_still_echo || kubelet.request == PodRequest::Pending {
         ChanceToObject::AwaitsEcho
-    } else if (kubelet.echo == PodEcho::Overdue && !kubelet.watch_may_be_stalled)
-        || kubelet.is_sample_unanswered
+    } else if (is_unanswered && !kubelet.watch_may_be_stalled)
         || kubelet.missed_renewal
         || (time_to_object(mark.silence) >= IN_TREE_GRACE && node_wait_is_over)
         || announced_shutdown(facts)
