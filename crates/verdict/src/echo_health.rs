@@ -192,18 +192,18 @@ impl EchoHealth {
             let is_new = |at| now.since(at) < API_SERVER_LOST_FOR;
             node.is_missed() && opened.is_some_and(|at| is_new(at) && !node.echoed_since(at))
         });
-        let lost = nodes().filter_map(|node| {
-            let confirmed = node
-                .confirmed_at()
-                .filter(|at| now.since(*at) > ECHO_WITHIN)?;
-            let since = node.unanswered_since().at_least(confirmed);
-            let opened = node.suspected_at()?;
-            let overdue = node.pod_request_since().is_some() && now.since(since) > ECHO_WITHIN;
-            (overdue || !node.echoed_since(opened)).then_some(since)
-        });
+        let lost = nodes().filter_map(|node| api_server_lost_since(now, node));
         if let Some(at) = lost.max() {
             self.lose_api_server(at);
         }
+    }
+
+    /// A control plane node's API server may end with its Node, and no peer will miss a deleted node.
+    /// A recent loss of that node keeps its time, because a later time would end the waits for it.
+    pub(crate) fn delete_control_plane_node(&mut self, now: Moment, node: &Node) {
+        let recent_loss =
+            api_server_lost_since(now, node).filter(|at| now.since(*at) < API_SERVER_LOST_FOR);
+        self.lose_api_server(recent_loss.unwrap_or(now));
     }
 
     /// Like [`Self::worked_for`], for the waits that are too short to outlast a stalled watch. They
@@ -299,6 +299,17 @@ impl EchoHealth {
         let first = times(sample).partition_point(|at| *at < opened);
         times(sample).get(first + SAMPLE_MIN - 1).copied()
     }
+}
+
+/// Since when a control plane node has been silent to its peers without echoing.
+fn api_server_lost_since(now: Moment, node: &Node) -> Option<Moment> {
+    let confirmed = node
+        .confirmed_at()
+        .filter(|at| now.since(*at) > ECHO_WITHIN)?;
+    let since = node.unanswered_since().at_least(confirmed);
+    let opened = node.suspected_at()?;
+    let overdue = node.pod_request_since().is_some() && now.since(since) > ECHO_WITHIN;
+    (overdue || !node.echoed_since(opened)).then_some(since)
 }
 
 #[cfg(test)]

@@ -114,9 +114,9 @@ impl Judge {
 
     pub(super) fn on_node_deleted(&mut self, gone: &NodeRef) {
         if let Some(slot) = self.world.nodes.slot(gone) {
-            // Its API server may end with it, and no peer will miss a deleted node.
-            if self.world.nodes[slot].control_plane {
-                self.echoes.lose_api_server(self.now);
+            let node = &self.world.nodes[slot];
+            if node.control_plane {
+                self.echoes.delete_control_plane_node(self.now, node);
             }
             self.remove_node(slot);
         }
