@@ -20,7 +20,8 @@ use crate::request_view;
 use swimlet_api::v1;
 
 const AWAITS_OBJECTION: &str = "Its kubelet has had no chance to object. The node is marked once it \
-    leaves an accepted heartbeat request unanswered, misses a Lease renewal, or stays silent for 50 s.";
+    leaves an accepted heartbeat request unanswered, misses a Lease renewal, or stays silent for 50 s. \
+    A request does not count while a lost API server may have stalled the kubelet's watch.";
 
 /// Returns the judge's current state for a node, and its earlier decisions.
 pub(super) fn report(

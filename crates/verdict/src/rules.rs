@@ -13,8 +13,9 @@
 //! When an API server dies, a healthy kubelet's watch can stall for 45 s, so that it sees no request.
 //! The full wait therefore applies when several reachable nodes do not echo. For 50 s after an API
 //! server is lost, an unreachable node gets the API-loss wait instead of the breaker, no-witness and
-//! full waits. If an unreachable node has also echoed, which shows a partition, the deaf-watch wait
-//! (70 s, for a stalled watch) replaces every wait.
+//! full waits. A worker that outlived the server and rarely renews its Lease gets it instead of the
+//! waits with witnesses too. If an unreachable node has also echoed, which shows a partition, the
+//! deaf-watch wait (70 s, for a stalled watch) replaces every wait.
 //!
 //! After an announced shutdown, repeated reboots do not lengthen the threshold, and a circuit breaker
 //! imposes the breaker wait. The announcement ends when the kubelet withdraws it, reverts a mark, or

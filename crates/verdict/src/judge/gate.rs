@@ -28,7 +28,7 @@ pub(super) enum Gate {
     Delay,
     /// The quorum check must succeed first, or the kubelet must be silent.
     AwaitQuorum,
-    /// The kubelet cannot be asked, so its next Lease renewal is awaited.
+    /// No request is known to have reached the kubelet, so its next Lease renewal is awaited.
     AwaitRenewal,
     /// The Lease must be read first.
     ReadLease,
