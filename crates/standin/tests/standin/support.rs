@@ -5,7 +5,6 @@ use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use kube::api::{Api, PostParams};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use swimlet_fixtures::wait::Poll;
 use swimlet_standin::{Options, Standin};
 
 /// Far beyond what anything here takes, so that only a hang reaches it.
@@ -17,20 +16,6 @@ pub(crate) async fn standin() -> Standin {
 
 pub(crate) fn object<T: DeserializeOwned>(json: Value) -> T {
     serde_json::from_value(json).expect("fits its type")
-}
-
-/// Polls until the expected event happens, so that tests need no fixed sleep.
-pub(crate) async fn eventually<T, F: Future<Output = Option<T>>>(
-    what: &str,
-    mut look: impl FnMut() -> F,
-) -> T {
-    let mut found = None;
-    let check = async || {
-        found = look().await;
-        found.is_some()
-    };
-    Poll::every_ms(10, DEADLINE).until(what, check).await;
-    found.expect("the last check found it")
 }
 
 pub(crate) async fn within<T>(what: &str, waiting: impl Future<Output = T>) -> T {
