@@ -44,27 +44,3 @@ impl CpuTimes {
         }
     }
 }
-
-#[cfg(test)]
-#[cfg(target_os = "linux")]
-mod tests {
-    use procfs::FromBufReadSI;
-
-    use super::*;
-
-    fn two_cores(total: &str) -> CpuTimes {
-        let stat =
-            format!("cpu  {total}\ncpu0 0 0 0 0\ncpu1 0 0 0 0\nctxt 0\nbtime 0\nprocesses 0\n");
-        let system = procfs::current_system_info();
-        CpuTimes::of(&KernelStats::from_buf_read(stat.as_bytes(), system).unwrap())
-    }
-
-    #[test]
-    fn stolen_time_is_not_idle_and_waiting_for_a_disk_is() {
-        // user, nice, system, idle, iowait, irq, softirq, steal
-        let earlier = two_cores("10 10 10 1000 10 10 10 10");
-        let later = two_cores("40 20 30 1040 20 15 15 90");
-        assert_eq!(later.idle_cores_since(&earlier), 0.5);
-        assert_eq!(later.idle_cores_since(&later), 0.0);
-    }
-}

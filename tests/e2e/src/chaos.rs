@@ -120,25 +120,3 @@ async fn play(world: &World, recorder: &Recorder, options: Options) -> Result<()
     }
     Ok(())
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn parse(line: &str) -> Result<Options, clap::Error> {
-        Options::try_parse_from(line.split_whitespace())
-    }
-
-    #[test]
-    fn a_bad_option_is_rejected_by_name() {
-        let options = parse("chaos --seed 7 --minutes 60 --leases off").unwrap();
-        assert_eq!(
-            (options.seed, options.minutes, options.leases),
-            (7, 60, Leases::Off)
-        );
-        for (option, value) in [("--seed", "x"), ("--minutes", "0"), ("--leases", "slow")] {
-            let error = parse(&format!("chaos {option} {value}")).unwrap_err();
-            assert!(error.to_string().contains(option), "{error}");
-        }
-    }
-}

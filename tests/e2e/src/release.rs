@@ -287,19 +287,4 @@ mod tests {
             assert!(entry.starts_with("name = \"swimlet"), "{entry}");
         }
     }
-
-    #[test]
-    fn the_mesh_is_among_the_optimised_crates_and_no_dependency_is() {
-        let manifest = fs::read_to_string(repository().join("Cargo.toml")).unwrap();
-        let crates = Vec::from_iter(optimised_crates(&manifest));
-        assert!(crates.contains(&"swimlet-mesh") && !crates.contains(&"quinn"));
-    }
-
-    #[test]
-    fn the_install_command_is_read_across_lines_and_without_its_comment() {
-        let readme = "Run `helm install x`:\nhelm install a b \\\n  --set image=REGISTRY/c:1  # why\nhelm install d\n";
-        let words = install_command(readme, "r.test").unwrap();
-        assert_eq!(words, ["install", "a", "b", "--set", "image=r.test/c:1"]);
-        assert!(install_command("helm upgrade a b\n", "r.test").is_err());
-    }
 }

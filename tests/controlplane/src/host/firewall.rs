@@ -88,24 +88,6 @@ impl Host {
         self.add_rules(&[(Direction::Out, rule)])
     }
 
-    /// Drops each packet that goes `direction` with a chance of `percent` in 100.
-    ///
-    /// # Errors
-    /// As for [`Host::block_udp`].
-    pub fn drop_packets(&self, direction: Direction, percent: u8) -> Result<()> {
-        let interface = match direction {
-            Direction::In => "iifname",
-            Direction::Out => "oifname",
-        };
-        // nft takes no chance of 100 in 100.
-        let chance = match percent {
-            ..100 => format!("numgen random mod 100 < {percent} "),
-            100.. => String::new(),
-        };
-        let rule = format!("{interface} != \"lo\" {chance}drop");
-        self.add_rules(&[(direction, rule)])
-    }
-
     /// Takes all firewall rules away. It does not put a pulled cable in.
     ///
     /// # Errors

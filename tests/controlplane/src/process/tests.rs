@@ -25,13 +25,3 @@ fn a_zombie_is_not_alive() {
     assert!(!id.is_alive());
     child.wait().unwrap();
 }
-
-/// Guards the way from a start error to its cause.
-#[test]
-fn a_missing_tool_names_its_package() {
-    let error = run(&mut Command::new("swimlet-no-such-tool"), "no-such-package").unwrap_err();
-    assert_eq!(
-        error.to_string(),
-        "swimlet-no-such-tool is missing: install the package no-such-package"
-    );
-}

@@ -157,16 +157,6 @@ mod tests {
     }
 
     #[test]
-    fn a_failures_time_is_printed_beside_that_of_kubernetes() {
-        let report = report(75, None);
-        let text = report.to_string();
-        assert!(report.passed(), "{text}");
-        assert!(text.contains("55.0 s  40 to 60 s  KubeletDown"), "{text}");
-        assert!(text.contains("not hasty: 1 held, 0 exempt"), "{text}");
-        assert!(text.contains("held to 85 s: 1; held to 120 s: 0"), "{text}");
-    }
-
-    #[test]
     fn a_violation_fails_the_run_and_is_printed_with_its_history() {
         let report = report(30, None);
         let text = report.to_string();

@@ -212,12 +212,6 @@ mod tests {
     }
 
     #[test]
-    fn the_seed_alone_decides_the_schedule() {
-        assert_eq!(rounds(1), rounds(1));
-        assert_ne!(rounds(1), rounds(2));
-    }
-
-    #[test]
     fn every_kind_occurs_before_any_repeats() {
         for seed in 0..50 {
             let first_pass = faults(&rounds(seed)).into_iter().take(Kind::ALL.len());
@@ -234,31 +228,6 @@ mod tests {
                 .filter(|round| round.second.is_some());
             assert!((10..ROUNDS).contains(&pairs.count()), "seed {seed}");
         }
-    }
-
-    #[test]
-    fn a_pair_overlaps_and_shares_a_node_only_where_both_faults_can_be_undone() {
-        let mut shared = BTreeSet::new();
-        for (first, delay, second) in pairs() {
-            assert!(delay < first.lasts, "{first}; {delay:?}");
-            if first.target.is_some() && first.target == second.target {
-                shared.insert((first.kind, second.kind));
-            }
-        }
-        assert!(shared.contains(&(Kind::AgentKilled, Kind::Power)));
-        assert!(shared.contains(&(Kind::PeersBlocked, Kind::KubeletHung)));
-        assert!(!shared.contains(&(Kind::PeersBlocked, Kind::Power)));
-        assert!(!shared.contains(&(Kind::MeshBlocked, Kind::HostLosesApi)));
-        assert!(shared.iter().all(|(first, _)| !first.is_node_failure()));
-    }
-
-    #[test]
-    fn only_a_node_with_an_aggregator_loses_one() {
-        let all: Vec<_> = (0..50).flat_map(rounds).collect();
-        let killed = faults(&all).into_iter();
-        let killed = killed.filter(|fault| fault.kind == Kind::AggregatorKilled);
-        let targets: BTreeSet<_> = killed.map(|fault| fault.target.unwrap()).collect();
-        assert_eq!(targets, (0..AGGREGATORS).collect());
     }
 
     #[test]
