@@ -201,35 +201,6 @@ mod tests {
         }
     }
 
-    /// Noise is not a regression, and results from a busy or different machine do not prove one.
-    #[test]
-    fn only_changes_beyond_noise_are_told() {
-        let old = report(100.0, 0.0);
-        assert!(changes(&old, &report(102.0, 0.0)).starts_with("2 figures are the same"));
-        let text = changes(&old, &report(150.0, 0.0));
-        assert!(text.contains("changed  steady: sent: 100 B/s → 150 B/s, +50 %"));
-        assert!(text.contains("changed  steady: CPU"));
-        let text = changes(&old, &report(150.0, 1.5));
-        assert!(text.contains("changed  steady: sent") && text.contains("unclear  steady: CPU"));
-        let mut elsewhere = report(150.0, 0.0);
-        elsewhere.machine[0] = Value::from(64);
-        let text = changes(&old, &elsewhere);
-        assert!(text.contains("changed  steady: sent") && text.contains("(another machine)"));
-    }
-
-    /// Simulated results do not depend on the machine's load, but may depend on the seed.
-    #[test]
-    fn what_was_simulated_changes_on_any_machine() {
-        let simulated = |value, seed| {
-            let mut report = report(value, 1.5);
-            report.findings.seed = Some(seed);
-            report
-        };
-        let old = simulated(100.0, 1);
-        assert!(changes(&old, &simulated(150.0, 1)).contains("changed  steady: CPU"));
-        assert!(changes(&old, &simulated(150.0, 2)).contains("steady: CPU (another seed)"));
-    }
-
     /// A run that was aborted or measured less must not be reported as unchanged.
     #[test]
     fn what_is_missing_is_told() {

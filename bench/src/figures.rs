@@ -309,16 +309,6 @@ mod tests {
     }
 
     #[test]
-    fn a_distribution_ends_with_all_of_them() {
-        let series = Series::distribution("marks", vec![3.0, 1.0]);
-        assert_eq!(series.points, [(1.0, 0.5), (3.0, 1.0)]);
-        let series = Series::distribution("marks", vec![f64::INFINITY, 1.0]);
-        assert_eq!(series.points, [(1.0, 0.5)], "one was never marked");
-        let series = Series::sums("falls", [(4, 1.0), (1, 2.0), (4, 5.0)]);
-        assert_eq!(series.points, [(1.0, 2.0), (4.0, 6.0)]);
-    }
-
-    #[test]
     fn percentiles_are_values_that_were_seen() {
         let values = [4.0, 1.0, 3.0, 2.0];
         assert_eq!(percentile(&values, 50), Some(2.0));

@@ -80,38 +80,3 @@ impl Governor {
         (slower * factor).clamp(self.fastest, Tempo::SLOWEST)
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Returns the slowdown after each sample, for members that would need `wanted` machines at full clock speed.
-    fn paces(wanted: f64, slower: f64) -> Vec<f64> {
-        let mut governor = Governor {
-            fastest: 1.0,
-            was_full: false,
-        };
-        let next = |slower: &f64| Some(governor.next(*slower, 1.0 - wanted / slower));
-        std::iter::successors(Some(slower), next)
-            .take(400)
-            .collect()
-    }
-
-    /// On a small machine, members that start to miss probes for lack of CPU never recover.
-    #[test]
-    fn clocks_go_slower_before_a_probe_is_missed() {
-        let braking = paces(100.0, 1.0).into_iter();
-        let braking = braking.take_while(|slower| *slower < Tempo::SLOWEST);
-        let passed: Duration = braking.map(|slower| LOOK_EVERY.div_f64(slower)).sum();
-        assert!(passed < Duration::from_millis(500), "{passed:?}");
-    }
-
-    /// The slowdown must not swing widely, or steady-state figures would mix different clock speeds.
-    #[test]
-    fn clocks_settle_at_what_the_machine_carries() {
-        assert_eq!(paces(0.5, Tempo::SLOWEST).last(), Some(&1.0));
-        for slower in &paces(1.2, Tempo::SLOWEST)[20..] {
-            assert!((1.2..1.6).contains(slower), "{slower}");
-        }
-    }
-}

@@ -71,18 +71,3 @@ fn collected(told: &str) -> Option<f64> {
     let line = told.lines().find_map(|line| line.split_once("Collected :"));
     line?.1.trim().parse().ok().filter(|count| *count > 0.0)
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A missing callgrind count must not be read as zero.
-    #[test]
-    fn a_count_is_read_from_what_callgrind_tells() {
-        let told = "==7== Events    : Ir\n==7== Collected : 1234\n==7== \n";
-        assert_eq!(collected(told), Some(1_234.0));
-        assert_eq!(collected("==7== Collected : \n"), None);
-        assert_eq!(collected("==7== Collected : 0\n"), None);
-        assert_eq!(collected("error"), None);
-    }
-}

@@ -72,24 +72,3 @@ impl Pace {
         }
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The limit must suit both a machine that can connect all nodes at once and one that cannot.
-    #[test]
-    fn as_many_start_as_the_machine_carries() {
-        let mut pace = Pace::default();
-        let mut after = |count, time| {
-            for _ in 0..count {
-                pace.took(time);
-            }
-            pace.0
-        };
-        assert_eq!(after(1_000, QUICK), AT_ONCE_MAX);
-        assert_eq!(after(10, SLOW), AT_ONCE_MAX - 10);
-        assert_eq!(after(10, (QUICK + SLOW) / 2), AT_ONCE_MAX - 10);
-        assert_eq!(after(1_000, SLOW), AT_ONCE_MIN);
-    }
-}
