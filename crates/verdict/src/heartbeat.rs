@@ -43,7 +43,8 @@ pub(crate) struct HeartbeatTrack {
     /// When the last status report, or else the Node, was seen, plus the length of later
     /// interruptions. An interruption does not reset it, because a report would remain on the Node.
     reported_at: Moment,
-    /// Like `reported_at`, for a heartbeat of any kind. A renewal counts from the read before it.
+    /// Like `reported_at`, for a heartbeat of any kind. A renewal counts from the read before it, or from
+    /// the end of an interruption since that read.
     quiet_since: Moment,
     /// Whether the Lease was renewed after the last status report. A kubelet reports when it starts, so
     /// the one that ran last has used its Lease.
@@ -176,7 +177,8 @@ impl HeartbeatTrack {
                     self.last_heartbeat = Some(now);
                     self.renewed_at = Some(now);
                     let read_before = self.read.map(|(asked_at, _)| asked_at);
-                    self.quiet_since = self.quiet_since.max(read_before.unwrap_or(now));
+                    let unseen_since = read_before.unwrap_or(self.status_still_since);
+                    self.quiet_since = self.quiet_since.max(unseen_since);
                     self.has_renewed_since_report = read_before.is_after(self.reported_at);
                     self.lease_still_since = None;
                     if let Some(before) = self.series_renewed_at.replace(now) {

@@ -219,6 +219,24 @@ fn an_api_outage_does_not_count_and_does_not_restart_the_time() {
 }
 
 #[test]
+fn a_brief_api_outage_between_two_lease_reads_does_not_delay_the_mark() {
+    let mut cluster = cluster(|host| {
+        (host.agent, host.lease, host.reports_status) = (AgentState::Absent, Some(1), false);
+    });
+    cluster.run(secs(520));
+    cluster.api_works = false;
+    cluster.feed(Input::Api(ApiHealth::Failing));
+    cluster.run(secs(5));
+    cluster.api_works = true;
+    cluster.feed(Input::Api(ApiHealth::Working));
+    cluster.run(secs(30));
+    cluster.kill("n0");
+    // The next two reads are eight minutes apart, and the request follows them.
+    let after = time_to_mark(&mut cluster);
+    assert!((secs(900)..secs(1080)).contains(&after), "{after:?}");
+}
+
+#[test]
 fn a_new_leader_keeps_the_silence_but_reads_the_lease_and_asks_first() {
     let mut cluster = cluster(|host| (host.agent, host.lease) = (AgentState::Absent, Some(1)));
     // This kubelet is as silent to a follower, but renews its Lease.
