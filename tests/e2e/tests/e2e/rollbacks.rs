@@ -67,7 +67,8 @@ pub(crate) async fn etcd_restored(mut world: World) -> World {
     wait_output(&world, &["explain", bumped.name()], "Restart its kubelet").await;
     wait_output(&world, &["doctor"], "node-4. Restart the kubelet").await;
     wait_metric(&world, NOT_REVERTED, 2).await;
-    assert!(!world.is_web_pod_ready(&restarted).await.unwrap());
+    // The leader has restored the pod, and the Lease's renewals keep it Ready under the marked Node.
+    assert!(world.is_web_pod_ready(&restarted).await.unwrap());
 
     annotate_lease(&world, "swimlet.dev/pause=restore").await;
     restarted.restart_kubelet().unwrap();
