@@ -3,9 +3,11 @@
 use swimlet_protocol::Moment;
 
 use super::Judge;
+use crate::constants::{IN_TREE_GRACE, RENEWAL_SEEN_WITHIN};
 use crate::facts::{Disruptions, Facts, Limits, Reachability};
 use crate::rules::holds::{self, ChanceToObject, Quorum};
 use crate::rules::{self, Ruling};
+use crate::silence::Awaited;
 use crate::state::{Node, Write, WriteState};
 use crate::table::Agent;
 use crate::takeover::explains_disruption;
@@ -28,7 +30,7 @@ pub(super) enum Gate {
     Delay,
     /// The quorum check must succeed first, or the kubelet must be silent.
     AwaitQuorum,
-    /// No request is known to have reached the kubelet, so its next Lease renewal is awaited.
+    /// The kubelet may have seen no request, so its next Lease renewal is awaited.
     AwaitRenewal,
     /// The Lease must be read first.
     ReadLease,
@@ -59,11 +61,24 @@ impl Judge {
         match holds::chance_to_object(facts, mark) {
             ChanceToObject::AwaitsEcho => Gate::Wait,
             ChanceToObject::AwaitsRenewal => Gate::AwaitRenewal,
+            ChanceToObject::Given if self.may_renew_unseen(node, facts) => Gate::AwaitRenewal,
             ChanceToObject::Given if node.heartbeats.has_fresh_read(self.now, watched) => {
                 Gate::Open
             }
             ChanceToObject::Given => Gate::ReadLease,
         }
+    }
+
+    /// Whether a silent host stayed Ready through a grace period before this leader's election, as it does if it
+    /// renews a default Lease. Only a leader reads Leases, so this one must wait until a renewal is due.
+    fn may_renew_unseen(&self, node: &Node, facts: &Facts) -> bool {
+        let predates_election = |confirmed_at| {
+            let silence = self.view().silence(node, Awaited::Answer, confirmed_at);
+            (self.leadership.elected_at()).is_after(silence.began() + IN_TREE_GRACE)
+        };
+        node.confirmed_at().is_some_and(predates_election)
+            && node.heartbeats.renews_within(RENEWAL_SEEN_WITHIN)
+            && !facts.kubelet.missed_renewal
     }
 
     /// Returns the rule that forbids further writes on an earlier decision with this verdict, if any.
