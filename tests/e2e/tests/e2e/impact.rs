@@ -83,7 +83,7 @@ async fn doctor_names_a_blocked_port(world: &World) {
     let found = shell(world, "! kubectl swimlet doctor -o json").await;
     node.clear_firewall().unwrap();
     assert!(
-        found.contains("allow TCP 10273 from the API server"),
+        found.contains("allow TCP 10273 from the API server to it"),
         "{found}"
     );
 }
