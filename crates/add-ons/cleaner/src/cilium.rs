@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use aya::maps::{HashMap, IterableMap, Map, MapData, MapError};
-use swimlet_telemetry::Clock;
+use swimlet_process::Clock;
 
 use crate::count_drops;
 use crate::kernel::{Flow, IPPROTO_TCP};

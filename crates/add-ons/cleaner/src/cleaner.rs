@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use swimlet_api::v1::connections::SERVICES_OUTSIDE_CONNTRACK;
+use swimlet_process::{
+    Clock, catalogue::cleaner::ADDRESSES, catalogue::cleaner::SWEEPS, catalogue::cleaner::WORKING,
+};
 use swimlet_protocol::Moment;
-use swimlet_telemetry::Clock;
-use swimlet_telemetry::catalogue::cleaner::{ADDRESSES, SWEEPS, WORKING};
 use swimlet_transport::{OpaqueReceiver, Transport};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};

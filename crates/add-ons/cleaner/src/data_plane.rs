@@ -26,7 +26,6 @@ const FLOWS_ENOUGH: usize = 8;
 
 /// What shows the backends of pods' connections to Services.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 #[allow(unreachable_pub, reason = "the test hooks export it")]
 pub enum DataPlane {
     /// No socket has the Service's address: it has no client here, or sockets are load balanced.

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Result;
-use swimlet_telemetry::Clock;
+use swimlet_process::Clock;
 
 use crate::cilium::PIN_DIR;
 pub use crate::data_plane::DataPlane;

@@ -49,7 +49,6 @@ pub struct Failure {
 
 /// A [`Failure`], and what only cleaners that understand ports are told about it.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Outage {
     /// The node and its pods. One ID must always come with the same addresses and ports.
     pub failure: Failure,

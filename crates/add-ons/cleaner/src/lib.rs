@@ -18,7 +18,7 @@ mod cleaner;
 #[cfg(target_os = "linux")]
 mod data_plane;
 #[cfg(all(target_os = "linux", feature = "test-hooks"))]
-pub mod hooks;
+mod hooks;
 #[cfg(target_os = "linux")]
 mod kernel;
 mod ledger;
@@ -36,6 +36,8 @@ use swimlet_protocol::lock;
 
 #[cfg(target_os = "linux")]
 pub use cleaner::Cleaner;
+#[cfg(all(target_os = "linux", feature = "test-hooks"))]
+pub use hooks::{DataPlane, Sweeper, misses_service, test_kernel};
 pub use ledger::{Failure, Ledger, Outage, SILENCE_MAX};
 pub use rules::{NodeState, PortRange, Settings};
 pub use server::serve;
@@ -46,6 +48,6 @@ pub const GROUP: &str = "connection-cleaner";
 
 /// Counts input or work that was dropped.
 fn count_drops(reason: &'static str, count: usize) {
-    let name = swimlet_telemetry::catalogue::cleaner::DROPS;
+    let name = swimlet_process::catalogue::cleaner::DROPS;
     metrics::counter!(name, "reason" => reason).increment(count as u64);
 }

@@ -7,9 +7,8 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use futures::future::join_all;
-use swimlet_process::random_seed;
+use swimlet_process::{Clock, random_seed};
 use swimlet_protocol::{MemberKey, Moment, Role};
-use swimlet_telemetry::Clock;
 use swimlet_transport::{Event, OpaqueEvent, OpaqueReceiver, Transport};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{sleep, sleep_until};

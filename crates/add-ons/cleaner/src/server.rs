@@ -4,8 +4,8 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
+use swimlet_process::Clock;
 use swimlet_protocol::Role;
-use swimlet_telemetry::Clock;
 use swimlet_transport::{Event, OpaqueEvent, OpaqueReceiver, Transport};
 use tokio::time::{Instant, sleep, sleep_until};
 

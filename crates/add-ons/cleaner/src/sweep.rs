@@ -10,9 +10,8 @@ use std::net::SocketAddr;
 
 use anyhow::{Context, Result};
 use netlink_socket2::NetlinkSocket;
+use swimlet_process::{Clock, catalogue::cleaner::CLOSED};
 use swimlet_protocol::Moment;
-use swimlet_telemetry::Clock;
-use swimlet_telemetry::catalogue::cleaner::CLOSED;
 use tracing::info;
 
 use crate::kernel::conntrack::{self, Entry};

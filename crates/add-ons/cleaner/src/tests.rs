@@ -4,10 +4,11 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Mutex;
 use std::time::Duration;
 
+use swimlet_process::Clock;
 use swimlet_protocol::{Identity, MemberKey, Moment};
-use swimlet_telemetry::Clock;
-use swimlet_transport::ca::Authority;
-use swimlet_transport::{Config, Credentials, Event, OpaqueEvent, OpaqueReceiver, Transport};
+use swimlet_transport::{
+    Authority, Config, Credentials, Event, OpaqueEvent, OpaqueReceiver, Transport,
+};
 use tokio::sync::{mpsc, watch};
 
 use crate::links::Links;

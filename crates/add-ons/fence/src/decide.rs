@@ -1,4 +1,4 @@
-//! Decides the next action of one fence. Start at [`decide_in`].
+//! Decides the next action of one fence. Start at [`decide`].
 //!
 //! | module | decides |
 //! | --- | --- |
@@ -15,8 +15,8 @@ pub(crate) mod repair;
 use std::time::Duration;
 
 use crate::{
-    Circumstances, Device, Facts, Fence, OFF_MUST_LAST, OPERATOR, Other, Phase, Policy, Power,
-    PowerOn, Ready, Reason, Repair, Verdict, budget,
+    Device, Facts, Fence, OFF_MUST_LAST, OPERATOR, Other, Phase, Policy, Power, PowerOn, Ready,
+    Reason, Repair, Verdict, budget,
 };
 
 /// How long a power reading is proof, counted from its request. A machine that is powered on right
@@ -62,17 +62,10 @@ pub enum Action {
     DeleteNode,
 }
 
-/// Like [`decide_in`], for a node that failed without notice.
-#[must_use]
-#[deprecated(note = "use `decide_in`; this takes every reboot for a failure")]
-pub fn decide(fence: Option<&Fence>, facts: &Facts) -> Action {
-    decide_in(&Circumstances::default(), fence, facts)
-}
-
 /// Returns the next action for a node. `fence` is `None` if the node has no stored fence. Store
-/// [`Circumstances::record_for`] with each [`Action::Save`].
+/// [`Facts::record_for`] with each [`Action::Save`].
 #[must_use]
-pub fn decide_in(circumstances: &Circumstances, fence: Option<&Fence>, facts: &Facts) -> Action {
+pub fn decide(fence: Option<&Fence>, facts: &Facts) -> Action {
     // One rule removes the taint, however the fence ended and even if its object was deleted.
     if facts.node.taint.ours && !fence.is_some_and(|fence| fence.phase.allows_taint()) {
         return Action::Untaint;
@@ -80,11 +73,7 @@ pub fn decide_in(circumstances: &Circumstances, fence: Option<&Fence>, facts: &F
     let Some(fence) = fence.filter(|fence| !fence.phase.has_ended()) else {
         return begin_episode(fence, facts);
     };
-    let step = Step {
-        fence,
-        facts,
-        circumstances,
-    };
+    let step = Step { fence, facts };
     let released = matches!(fence.phase, Phase::Released | Phase::Returning);
     if facts.unfence == Some(fence.episode) {
         return step.unfence(if released {
@@ -103,7 +92,7 @@ pub fn decide_in(circumstances: &Circumstances, fence: Option<&Fence>, facts: &F
         return action;
     }
     if !fence.phase.is_acting()
-        && circumstances.has_nothing_to_release()
+        && facts.circumstances.has_nothing_to_release()
         && !step.has_operator_confirmation()
     {
         return step.wait(Reason::NothingToRelease);
@@ -193,7 +182,6 @@ enum Proof<'a> {
 struct Step<'a> {
     fence: &'a Fence,
     facts: &'a Facts,
-    circumstances: &'a Circumstances,
 }
 
 impl<'a> Step<'a> {
@@ -258,7 +246,9 @@ impl<'a> Step<'a> {
 
     /// Returns whether the node left on purpose.
     fn is_planned(&self) -> bool {
-        self.circumstances.is_planned(Some(self.fence), self.fence)
+        self.facts
+            .circumstances
+            .is_planned(Some(self.fence), self.fence)
     }
 
     fn is_running(&self) -> bool {
@@ -339,7 +329,7 @@ impl<'a> Step<'a> {
     /// Blocks power commands and the Node's deletion during a drain, because an operator may be
     /// working on the machine.
     fn check_drain(&self) -> Result<(), Reason> {
-        if self.circumstances.has_drain_condition {
+        if self.facts.circumstances.has_drain_condition {
             return Err(Reason::Maintenance);
         }
         Ok(())
@@ -422,7 +412,7 @@ impl<'a> Step<'a> {
         let (fence, facts) = (self.fence, self.facts);
         // The delay is checked first, so that the fence of a rebooting node does not stall on a full
         // budget or a read-only method.
-        let may_be_rebooting = self.is_planned() || self.circumstances.has_drain_condition;
+        let may_be_rebooting = self.is_planned() || self.facts.circumstances.has_drain_condition;
         match self.proof() {
             Proof::NeedsReading if may_be_rebooting => return Ok(Action::ReadPower),
             Proof::On(_) if may_be_rebooting => self.check_drain().and(self.check_delay(policy))?,
@@ -566,7 +556,7 @@ impl<'a> Step<'a> {
 
     /// The phase `Released`, for a machine that the `powerOn` setting covers.
     fn power_on(&self) -> Result<Action, Reason> {
-        if self.is_planned() || self.circumstances.being_removed {
+        if self.is_planned() || self.facts.circumstances.being_removed {
             return Err(Reason::LeftOff);
         }
         self.check_blockers()?;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::{Health, Host, Phase, Reason};
+use crate::{Circumstances, Health, Host, Phase, Reason};
 
 /// The state of one node and its surroundings. The caller reads all of it after `readings`, so
 /// that a sign of life is always newer than the proof that it refutes.
@@ -28,6 +28,8 @@ pub struct Facts {
     pub confirmed_off: Option<(i64, i64)>,
     /// The episode that an operator has asked to end.
     pub unfence: Option<i64>,
+    /// Whether the node left on purpose.
+    pub circumstances: Circumstances,
     /// What a repair depends on.
     pub health: Health,
     /// What the deletion of the Node depends on.

@@ -28,19 +28,20 @@ pub const OPERATOR: &str = "operator";
 /// # });
 /// # let read_the_cluster = || Facts {
 /// #     now: 1_000, watched: minute, since_command: None, node, policy, leader, others: vec![], readings: None,
+/// #     circumstances: Circumstances::default(),
 /// #     confirmed_off: None, unfence: None, health: Health::default(), deletion: Deletion::default(),
 /// # };
-/// let (mut facts, mut circumstances) = (read_the_cluster(), Circumstances::default());
+/// let mut facts = read_the_cluster();
 /// let (mut fence, mut memory) = (None::<Fence>, Memory::default());
 /// let now = Duration::ZERO;
 /// let action = loop {
 ///     let episode = fence.as_ref().map(|fence| ("uid".to_owned(), fence.episode));
 ///     memory.recall(now, episode, &mut facts);
-///     let action = decide_in(&circumstances, fence.as_ref(), &facts);
+///     let action = decide(fence.as_ref(), &facts);
 ///     memory.attempted(now, &action);
 ///     match action {
 ///         Action::Save(next) => {
-///             circumstances.record = circumstances.record_for(fence.as_ref(), &next, &facts);
+///             facts.circumstances.record = facts.record_for(fence.as_ref(), &next);
 ///             fence = Some(next);
 ///         }
 ///         Action::ReadPower => {

@@ -1,6 +1,6 @@
 //! The rules of fencing, without I/O.
 //!
-//! [`decide_in`] takes one node's [`Circumstances`], the stored state of its [`Fence`] and the current
+//! [`decide()`] takes the stored state of one node's [`Fence`] and the current
 //! [`Facts`], and returns one [`Action`]. The caller performs it, reads everything again and repeats.
 //! No decision depends on the outcome of an earlier call, so a fencer can be killed at any point.
 //!
@@ -12,7 +12,7 @@
 //!
 //! Silence, or an unhealthy condition, only starts a fence. Only a fresh reading of `Off`, or an
 //! operator's confirmation, releases anything. [`Memory::assess`] decides which readings count.
-//! The circumstances distinguish a node that left on purpose from one that failed.
+//! The [`Circumstances`] distinguish a node that left on purpose from one that failed.
 //!
 //! # Reading order
 //!
@@ -47,16 +47,14 @@ mod facts;
 mod fence;
 mod health;
 mod memory;
-pub mod names;
+mod names;
 mod proof;
 mod reason;
 
 pub use circumstances::{Circumstances, Record};
-#[expect(deprecated, reason = "the old path stays")]
-pub use decide::decide;
 pub use decide::early::{Early, Preview, awaits_mark};
 pub use decide::repair::RECOVERY_S;
-pub use decide::{Action, COMMAND_INTERVAL, CONFIRMATION_MAX_AGE_S, PROOF_MAX_AGE, decide_in};
+pub use decide::{Action, COMMAND_INTERVAL, CONFIRMATION_MAX_AGE_S, PROOF_MAX_AGE, decide};
 pub use facts::{
     Deletion, Device, Facts, Leader, Node, Other, Policy, Power, PowerOn, Readings, Ready,
     Reservation, Taint, Verdict,
@@ -64,5 +62,6 @@ pub use facts::{
 pub use fence::{Fence, OPERATOR, Phase, Repair};
 pub use health::{Health, Host, Peer, Symptom};
 pub use memory::Memory;
+pub use names::{LEASE as FENCER_LEASE, TAINT_EFFECT, TAINT_KEY, TAINT_VALUE, is_fencer_taint};
 pub use proof::{Doubt, Evidence, OFF_MUST_LAST, READ_TIMEOUT};
 pub use reason::Reason;

@@ -131,12 +131,6 @@ impl Memory {
         self.history.record_power_cut(method);
     }
 
-    /// Like [`assess`](Self::assess), for readings in which every `Off` is proof.
-    #[deprecated(note = "use `Memory::assess`; this accepts every `Off` as proof")]
-    pub fn record(&mut self, began: Duration, devices: Vec<Device>) {
-        self.store_readings(began, devices);
-    }
-
     fn store_readings(&mut self, began: Duration, devices: Vec<Device>) {
         let is_on = devices.iter().any(|device| device.power == Power::On);
         // A slow command is no gap, or each method would have to wait for the delay again.

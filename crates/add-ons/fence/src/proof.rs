@@ -14,7 +14,6 @@ pub const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What a method's `Off` says about the machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Evidence {
     /// The machine is off.
     Machine,
@@ -33,7 +32,6 @@ pub enum Evidence {
 
 /// Why a method's `Off` is not proof.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Doubt {
     /// The state of another power feed is unknown.
     OtherFeed,

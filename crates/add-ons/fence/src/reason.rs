@@ -16,7 +16,6 @@ macro_rules! reasons {
     ($($name:ident, $stalls:ident, $message:literal;)*) => {
         /// Why a fence is in its phase.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        #[non_exhaustive]
         pub enum Reason {
             $(#[doc = $message] $name,)*
         }
@@ -47,7 +46,6 @@ macro_rules! reasons {
 // The name, when the fence is stalled, and the message.
 reasons! {
     NotConfirmed, SHORTLY, "the leading aggregator has not confirmed that the node is unreachable";
-    NotMarked, SHORTLY, "a fencer of an earlier release waits for the reason NodeUnreachableFromPeers";
     NoPolicy, AT_ONCE, "no NodeLivenessPolicy enables fencing for the node";
     OverlappingPolicies, AT_ONCE, "several NodeLivenessPolicies select the node; change their selectors";
     Observing, SHORTLY, "the policy's fencing mode is Observe";
@@ -96,13 +94,6 @@ reasons! {
 }
 
 impl Reason {
-    /// Returns whether the reason stalls a fence at once.
-    #[must_use]
-    #[deprecated(note = "use `Reason::is_stalled_after`; most reasons stall only after a while")]
-    pub const fn is_stalled(self) -> bool {
-        matches!(self.stall_time(), Some(stall_time) if stall_time.is_zero())
-    }
-
     /// Returns whether a fence that has been in its phase for this long is unlikely to continue
     /// without an operator.
     #[must_use]

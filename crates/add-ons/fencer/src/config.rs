@@ -3,17 +3,16 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use swimlet_process::settings::{Errors, Layers};
+use swimlet_process::{Layers, LogFormat, LogLevel, SettingErrors};
 use swimlet_protocol::NodeName;
-use swimlet_telemetry::logs;
 
 /// A fencer's settings, parsed.
 #[derive(Clone, Debug)]
 pub struct FencerConfig {
     /// The format of log lines.
-    pub log_format: logs::Format,
+    pub log_format: LogFormat,
     /// The log filter.
-    pub log_level: logs::Level,
+    pub log_level: LogLevel,
     pub(crate) admin_bind: SocketAddr,
     pub(crate) node_name: String,
     /// `None` for the pod's own ServiceAccount.
@@ -32,7 +31,7 @@ impl FencerConfig {
     ///
     /// # Errors
     /// All invalid settings, and those in `errors`.
-    pub fn parse(layers: &Layers, mut errors: Errors) -> Result<Self, Errors> {
+    pub fn parse(layers: &Layers, mut errors: SettingErrors) -> Result<Self, SettingErrors> {
         let log_format = layers.plain("log-format", &mut errors);
         let log_level = layers.plain("log-level", &mut errors);
         let admin_bind = layers.required("admin-bind", &mut errors);

@@ -16,10 +16,10 @@ use kube::runtime::{Controller, WatchStreamExt, watcher};
 use kube::{Api, ResourceExt};
 use swimlet_cluster::Fault;
 use swimlet_fence::{
-    Action, Evidence, Fence, Memory, Phase, Power, Ready, Reason, awaits_mark, decide_in,
+    Action, Evidence, Fence, Memory, Phase, Power, Ready, Reason, awaits_mark, decide,
 };
 use swimlet_policy::{Method, NodeFence};
-use swimlet_telemetry::catalogue::fencer::ACTIONS;
+use swimlet_process::catalogue::fencer::ACTIONS;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -185,18 +185,14 @@ impl Reconciler {
                 continue;
             }
             tracked.recall(self.origin.elapsed(), &mut observed);
-            let action = decide_in(
-                &observed.circumstances,
-                observed.fence.as_ref(),
-                &observed.facts,
-            );
+            let action = decide(observed.fence.as_ref(), &observed.facts);
             if Instant::now() >= deadline {
                 return Err(Fault::Timeout(FACTS_MAX_AGE));
             }
             if !self.context.leads() {
                 break;
             }
-            let needs_mark = |fence| awaits_mark(&observed.circumstances, fence, &observed.facts);
+            let needs_mark = |fence| awaits_mark(fence, &observed.facts);
             if action == Action::Taint || observed.fence.as_ref().is_some_and(needs_mark) {
                 early::share_proof(&self.proofs, &observed);
             }
@@ -425,9 +421,7 @@ fn episode_key(observed: &Observed) -> EpisodeKey {
 impl TrackedFence {
     /// Adds the remembered timers and readings to the facts.
     fn recall(&mut self, now: Duration, observed: &mut Observed) {
-        observed
-            .circumstances
-            .drop_repaired_symptoms(&mut observed.facts);
+        observed.facts.drop_repaired_symptoms();
         self.memory
             .recall(now, episode_key(observed), &mut observed.facts);
         (self.memory).recall_repair(now, observed.fence.as_ref(), &mut observed.facts);

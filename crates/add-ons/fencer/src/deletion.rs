@@ -9,8 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::{Api, ResourceExt};
 use serde_json::json;
-use swimlet_cluster::Fault;
-use swimlet_cluster::connection::fault::timed;
+use swimlet_cluster::{Fault, timed};
 use swimlet_fence::{Deletion, Reservation};
 use swimlet_policy::{NodeFence, NodeLivenessPolicy, Phase};
 

@@ -45,7 +45,6 @@ pub enum State {
 
 /// A power state, and what else the device reported with it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Reading {
     /// The power state.
     pub state: State,

@@ -14,15 +14,15 @@ use kube::api::{Patch, PatchParams};
 use kube::runtime::reflector::ObjectRef;
 use kube::{Api, ResourceExt};
 use serde_json::json;
-use swimlet_cluster::Fault;
-use swimlet_cluster::connection::fault::timed;
+use swimlet_cluster::{Fault, timed};
 use swimlet_fence::{Phase, Ready, Reason, Verdict};
 use swimlet_policy::{
     DeviceProblem, FencingStatus, Method, MethodType, NodeFence, NodeLivenessPolicy,
 };
-use swimlet_telemetry::admin::Readiness;
-use swimlet_telemetry::catalogue::fencer::{DEVICES, FENCES, FINDINGS, REPAIRS_BLOCKED, STALLED};
-use swimlet_telemetry::node_series;
+use swimlet_process::{
+    Readiness, catalogue::fencer::DEVICES, catalogue::fencer::FENCES, catalogue::fencer::FINDINGS,
+    catalogue::fencer::REPAIRS_BLOCKED, catalogue::fencer::STALLED, replace_node_series,
+};
 
 use crate::cache::CachedNode;
 use crate::device::{Problem, State, method};
@@ -167,7 +167,7 @@ fn export_findings<'a>(
     let problems = (policies.iter().filter_map(last_check)).flat_map(|check| &check.problems);
     findings.extend(problems.map(|problem| (problem.node.as_str(), "device_failing")));
     let series = findings.into_iter();
-    node_series::replace(
+    replace_node_series(
         FINDINGS,
         series.map(|(node, finding)| (node, [finding], 1.0)),
     );
@@ -347,7 +347,7 @@ mod tests {
 
     #[test]
     fn the_phases_are_those_of_the_metric_catalogue() {
-        let labels = swimlet_telemetry::catalogue::fencer::PHASES;
+        let labels = swimlet_process::catalogue::fencer::PHASES;
         assert_eq!(Phase::ALL.map(Phase::as_str), labels);
     }
 
@@ -357,9 +357,10 @@ mod tests {
         let answering_nodes = ["a".to_owned()];
         assert!(!is_due(&last, &[], 299) && is_due(&last, &[], 300));
         assert!(!is_due(&last, &answering_nodes, 29) && is_due(&last, &answering_nodes, 30));
-        let mut problem = DeviceProblem::default();
-        problem.node = "a".to_owned();
-        last.problems.push(problem);
+        last.problems.push(DeviceProblem {
+            node: "a".to_owned(),
+            ..DeviceProblem::default()
+        });
         assert!(!is_due(&last, &answering_nodes, 299));
     }
 

@@ -22,11 +22,10 @@ use kube::runtime::reflector::ObjectRef;
 use kube::{Api, ResourceExt};
 use serde::de::DeserializeOwned;
 use swimlet_api::v1;
-use swimlet_cluster::Fault;
-use swimlet_cluster::connection::fault::timed;
+use swimlet_cluster::{Fault, timed};
 use swimlet_fence::{Host, Leader as LeaderView, Verdict};
+use swimlet_judge::{Brake, Rule};
 use swimlet_policy::NodeLivenessPolicy;
-use swimlet_verdict::{Brake, Rule};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 

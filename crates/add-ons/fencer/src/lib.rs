@@ -33,10 +33,10 @@
 //! | each [`device::Device::switch`] | Redfish, Proxmox VE and HTTP devices verify the machine's or plug's identity first. A fence agent cannot |
 
 mod cache;
-pub mod config;
+mod config;
 mod controller;
 mod deletion;
-pub mod device;
+mod device;
 mod health;
 mod http;
 mod leader;
@@ -50,6 +50,12 @@ mod release;
 mod repair;
 mod status;
 
+pub use config::FencerConfig;
+pub use device::{
+    Agent as AgentDevice, Credentials, Device, Http as HttpDevice, Identity, Problem, Proxmox,
+    Redfish, State,
+};
+
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -58,19 +64,18 @@ use kube::runtime::events::{Recorder, Reporter};
 use kube::runtime::reflector::{self, Store};
 use kube::runtime::watcher;
 use kube::{Client, ResourceExt};
-use swimlet_cluster::election::{Timing, run_for_leader};
-use swimlet_cluster::{Clients, ElectionConfig, Leadership, Source};
+use swimlet_cluster::{Clients, ElectionConfig, Leadership, Source, Timing, run_for_leader};
 use swimlet_fence::Ready;
-use swimlet_process::supervisor::{self, Shutdown};
+use swimlet_process::{
+    Metrics, Readiness, Shutdown, admin_router, bind_admin, catalogue::fencer::LEADER, serve_admin,
+    supervise,
+};
 use swimlet_protocol::lock;
-use swimlet_telemetry::admin::{self, Metrics, Readiness};
-use swimlet_telemetry::catalogue::fencer::LEADER;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::cache::CachedNode;
-use crate::config::FencerConfig;
 
 /// The longest wait for the API server or an aggregator.
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
@@ -118,7 +123,7 @@ fn watch_config() -> watcher::Config {
 pub async fn run(config: FencerConfig, shutdown: Shutdown) -> anyhow::Result<()> {
     let metrics = Metrics::install_fencer().context("cannot set up metrics")?;
     let readiness = Readiness::new(&[health::READY]);
-    let listener = admin::bind(config.admin_bind).await?;
+    let listener = bind_admin(config.admin_bind).await?;
     let clients = Clients::connect(&Source::new(config.kubeconfig.clone())).await?;
     let identity = format!(
         "{}_{:016x}",
@@ -151,7 +156,7 @@ pub async fn run(config: FencerConfig, shutdown: Shutdown) -> anyhow::Result<()>
     // Work ends before the Lease is released, so that a successor never overlaps with it.
     let (stop_work, lease_released) = (stop.child_token(), stop.child_token());
     let mut tasks = JoinSet::new();
-    let serve = supervisor::serve_admin(listener, admin::router(metrics, readiness.clone()), stop);
+    let serve = serve_admin(listener, admin_router(metrics, readiness.clone()), stop);
     tasks.spawn(async move {
         serve.await;
         "admin endpoint"
@@ -177,7 +182,7 @@ pub async fn run(config: FencerConfig, shutdown: Shutdown) -> anyhow::Result<()>
         checks.await;
         "device checks"
     });
-    supervisor::supervise(tasks, shutdown, || async move {
+    supervise(tasks, shutdown, || async move {
         stop_work.cancel();
         lease_released.cancelled().await;
     })
@@ -188,7 +193,7 @@ pub async fn run(config: FencerConfig, shutdown: Shutdown) -> anyhow::Result<()>
 async fn elect(context: &Context, client: Client, identity: String, stop: CancellationToken) {
     let config = ElectionConfig {
         namespace: context.config.namespace.clone(),
-        lease: swimlet_fence::names::LEASE.to_owned(),
+        lease: swimlet_fence::FENCER_LEASE.to_owned(),
         identity,
         timing: Timing::DEFAULT,
     };

@@ -10,8 +10,7 @@ use k8s_openapi::api::storage::v1::VolumeAttachment;
 use kube::api::ListParams;
 use kube::runtime::reflector::ObjectRef;
 use kube::{Api, ResourceExt};
-use swimlet_cluster::Fault;
-use swimlet_cluster::connection::fault::timed;
+use swimlet_cluster::{Fault, timed};
 use swimlet_fence::{self as rules, Circumstances, Facts, Other, Phase, Policy, Ready, Reason};
 use swimlet_policy::{
     CONTROL_PLANE_LABELS, Mode, NodeFence, NodeLivenessPolicy, PowerOn, Resolved, is_control_plane,
@@ -80,6 +79,7 @@ pub(crate) async fn observe(
             .and_then(|spec| spec.confirmed_off.as_ref())
             .map(|confirmation| (confirmation.episode, confirmation.time.0.as_second())),
         unfence: spec.and_then(|spec| Some(spec.unfence.as_ref()?.episode)),
+        circumstances: Circumstances::default(),
         health: repair::health(context, &node, policy.as_ref(), &fences, &all_nodes),
         deletion: deletion::facts(&node, node_fence.as_ref(), policy.as_ref(), may_delete),
     };
@@ -92,9 +92,8 @@ pub(crate) async fn observe(
         tolerating_pods,
         leader_error: response.error.clone(),
         facts,
-        circumstances: Circumstances::default(),
     };
-    observed.circumstances = planned::circumstances(context, &observed, &response).await?;
+    observed.facts.circumstances = planned::circumstances(context, &observed, &response).await?;
     Ok(Some(observed))
 }
 

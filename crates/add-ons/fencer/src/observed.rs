@@ -1,7 +1,7 @@
 //! Defines the result of reading the facts about one node.
 
 use k8s_openapi::api::core::v1::{Node, Pod};
-use swimlet_fence::{Circumstances, Facts, Fence, Record};
+use swimlet_fence::{Facts, Fence, Record};
 use swimlet_policy::{NodeFence, NodeLivenessPolicy};
 
 /// The facts, and the objects that they came from.
@@ -20,13 +20,12 @@ pub(crate) struct Observed {
     /// Why the leader gave no answer.
     pub(crate) leader_error: Option<String>,
     pub(crate) facts: Facts,
-    pub(crate) circumstances: Circumstances,
 }
 
 impl Observed {
     /// What is stored with the fence once it is in this state.
     pub(crate) fn record_for(&self, fence: &Fence) -> Record {
-        (self.circumstances).record_for(self.fence.as_ref(), fence, &self.facts)
+        self.facts.record_for(self.fence.as_ref(), fence)
     }
 
     /// The pods that stay on the node once its fence is in this state.

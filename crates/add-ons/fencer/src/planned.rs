@@ -6,9 +6,8 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 use swimlet_cluster::Fault;
-use swimlet_cluster::objects::node_facts;
 use swimlet_fence::{Circumstances, Ready, Verdict};
-use swimlet_verdict::Lifecycle;
+use swimlet_judge::Lifecycle;
 use tokio::time::Instant;
 
 use crate::leader::LeaderResponse;
@@ -68,7 +67,7 @@ impl InServiceReads {
 
 pub(crate) fn is_being_removed(node: &Node) -> bool {
     let taint_keys = release::taints(node).map(|taint| taint.key.as_str());
-    node_facts::is_being_removed(&node.metadata, taint_keys)
+    swimlet_cluster::is_being_removed(&node.metadata, taint_keys)
 }
 
 /// Reads the node's circumstances. After a plain crash this sends no request.
@@ -87,26 +86,24 @@ pub(crate) async fn circumstances(
         .status
         .as_ref()
         .and_then(|status| status.volumes_attached.as_ref());
-    let mut circumstances = Circumstances::default();
-    circumstances.shut_down =
-        response.agent_left || lock(&context.node_history).shutdowns.contains(node);
-    circumstances.cordoned = node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true)
+    let cordoned = node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true)
         || has_condition(node, Lifecycle::Drained);
-    circumstances.has_drain_condition = has_drain_condition(node);
-    circumstances.being_removed = is_being_removed(node);
-    let (uid, is_in_service) = (
-        node.uid().unwrap_or_default(),
-        !circumstances.cordoned && !circumstances.being_removed,
-    );
-    circumstances.failed_in_service =
-        lock(&context.in_service_reads).update(&uid, is_in_service, response);
-    circumstances.has_volumes = volumes.is_some_and(|volumes| !volumes.is_empty());
-    circumstances.planned_power_off_delay = Duration::from_secs(delay.into());
-    circumstances.record = observed
-        .node_fence
-        .as_ref()
-        .map(status::record)
-        .unwrap_or_default();
+    let (uid, being_removed) = (node.uid().unwrap_or_default(), is_being_removed(node));
+    let shut_down = response.agent_left || lock(&context.node_history).shutdowns.contains(node);
+    let failed_in_service =
+        lock(&context.in_service_reads).update(&uid, !cordoned && !being_removed, response);
+    let record = observed.node_fence.as_ref().map(status::record);
+    let mut circumstances = Circumstances {
+        shut_down,
+        cordoned,
+        has_drain_condition: has_drain_condition(node),
+        being_removed,
+        failed_in_service,
+        without_workload: false,
+        has_volumes: volumes.is_some_and(|volumes| !volumes.is_empty()),
+        planned_power_off_delay: Duration::from_secs(delay.into()),
+        record: record.unwrap_or_default(),
+    };
     let is_silent = matches!(ready(node), Ready::Marked | Ready::Unknown)
         || observed
             .facts

@@ -9,8 +9,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use swimlet_process::Clock;
 use swimlet_protocol::{Moment, RateLimiter};
-use swimlet_telemetry::Clock;
 use tokio::net::UdpSocket;
 
 use crate::udp::receive_any;

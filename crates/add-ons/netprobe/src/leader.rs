@@ -2,11 +2,9 @@
 
 use std::net::SocketAddr;
 
-use swimlet_podnet::Finding;
-use swimlet_podnet::analyzer::{Analyzer, Input, Output};
-use swimlet_process::random_seed;
+use swimlet_podnet::{Analyzer, AnalyzerInput, AnalyzerOutput, Finding};
+use swimlet_process::{Clock, random_seed};
 use swimlet_protocol::{Identity, Role};
-use swimlet_telemetry::Clock;
 use swimlet_transport::{
     Config, Credentials, Enrolment, Event, OpaqueEvent, OpaqueReceiver, Revocations, StartError,
     Transport,
@@ -75,7 +73,7 @@ impl Leader {
     }
 
     /// Passes a change of the roster to the analyzer.
-    pub fn handle(&mut self, input: Input) {
+    pub fn handle(&mut self, input: AnalyzerInput) {
         self.analyzer.handle(self.clock.now(), input);
     }
 
@@ -90,20 +88,20 @@ impl Leader {
         loop {
             while let Some(output) = self.analyzer.poll() {
                 match output {
-                    Output::Send { to, bytes } => {
+                    AnalyzerOutput::Send { to, bytes } => {
                         // The transport counts a failure, and the probe repeats its request.
                         let _ = self.transport.send_opaque(to, bytes);
                     }
-                    Output::Close { peer } => self.transport.close(peer),
-                    Output::Raised(finding) => return Some(Change::Raised(finding)),
-                    Output::Cleared(finding) => return Some(Change::Cleared(finding)),
+                    AnalyzerOutput::Close { peer } => self.transport.close(peer),
+                    AnalyzerOutput::Raised(finding) => return Some(Change::Raised(finding)),
+                    AnalyzerOutput::Cleared(finding) => return Some(Change::Cleared(finding)),
                 }
             }
             let wake = self.clock.instant(self.analyzer.next_wake());
             let input = tokio::select! {
                 () = self.transport.stopped() => return None,
                 event = self.events.recv() => input_of(event?),
-                () = sleep_until(wake) => Some(Input::Tick),
+                () = sleep_until(wake) => Some(AnalyzerInput::Tick),
             };
             if let Some(input) = input {
                 self.handle(input);
@@ -117,13 +115,13 @@ impl Leader {
     }
 }
 
-fn input_of(event: OpaqueEvent) -> Option<Input> {
+fn input_of(event: OpaqueEvent) -> Option<AnalyzerInput> {
     match event {
-        OpaqueEvent::Datagram { from, bytes } => Some(Input::Datagram { from, bytes }),
+        OpaqueEvent::Datagram { from, bytes } => Some(AnalyzerInput::Datagram { from, bytes }),
         OpaqueEvent::Link(Event::LinkUp { peer, .. }) if peer.role == Role::Agent => {
-            Some(Input::LinkUp { peer: peer.key() })
+            Some(AnalyzerInput::LinkUp { peer: peer.key() })
         }
-        OpaqueEvent::Link(Event::LinkDown { peer, .. }) => Some(Input::LinkDown { peer }),
+        OpaqueEvent::Link(Event::LinkDown { peer, .. }) => Some(AnalyzerInput::LinkDown { peer }),
         OpaqueEvent::Link(_) => None,
     }
 }

@@ -4,9 +4,9 @@
 //! through the [`relay`] in its node's agent. Nothing here depends on Kubernetes.
 
 mod echo;
-pub mod leader;
-pub mod probe;
-pub mod relay;
+mod leader;
+mod probe;
+mod relay;
 mod route;
 mod udp;
 
@@ -15,10 +15,12 @@ use std::num::ParseIntError;
 use std::str::FromStr;
 use std::time::Duration;
 
-use swimlet_process::settings::{Errors, Layers};
-pub use swimlet_protocol::identity::identity_in;
-use swimlet_protocol::identity::trust_domain_of;
-use swimlet_protocol::{ClusterId, Identity};
+pub use leader::{Change, Leader, Spec as LeaderSpec};
+pub use probe::{Probe, Spec as ProbeSpec, answer_echoes};
+pub use relay::Relay;
+use swimlet_process::{Layers, SettingErrors};
+pub use swimlet_protocol::identity_in;
+use swimlet_protocol::{ClusterId, Identity, trust_domain_of};
 use swimlet_transport::Config;
 
 /// The prefix of the probes' trust domain.
@@ -30,7 +32,7 @@ pub struct Ports(u16);
 
 impl Ports {
     /// Returns the ports if the setting `pod-network` is on.
-    pub fn if_enabled(layers: &Layers, errors: &mut Errors) -> Option<Self> {
+    pub fn if_enabled(layers: &Layers, errors: &mut SettingErrors) -> Option<Self> {
         let enabled = layers.required::<bool>("pod-network", errors);
         let ports = layers.required("pod-network-port", errors);
         ports.filter(|_| enabled == Some(true))
@@ -86,7 +88,7 @@ fn transport_config(identity: Identity, listen: Vec<SocketAddr>) -> Config {
 
 #[cfg(test)]
 mod tests {
-    use swimlet_protocol::name::CLUSTER_ID_BYTES_MAX;
+    use swimlet_protocol::CLUSTER_ID_BYTES_MAX;
 
     use super::*;
 

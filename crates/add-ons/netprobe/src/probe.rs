@@ -12,12 +12,10 @@ use anyhow::Context;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use swimlet_member::config::Seed;
-use swimlet_member::state::wall_clock;
-use swimlet_podnet::member::{Config, Input, Member, Output};
-use swimlet_process::random_seed;
+use swimlet_member::{Seed, wall_clock};
+use swimlet_podnet::{Member, MemberConfig, MemberInput, MemberOutput};
+use swimlet_process::{Clock, random_seed};
 use swimlet_protocol::{Identity, MemberKey, Moment, Role};
-use swimlet_telemetry::Clock;
 use swimlet_transport::{Credentials, DialError, Event, OpaqueEvent, OpaqueReceiver, Transport};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, interval_at, sleep, sleep_until, timeout};
@@ -64,7 +62,7 @@ pub struct Probe {
     echo: Echo,
     route: Arc<Route>,
     /// Dials and TCP checks. The member bounds their number.
-    pending: FuturesUnordered<BoxFuture<'static, Option<Input>>>,
+    pending: FuturesUnordered<BoxFuture<'static, Option<MemberInput>>>,
     /// The attempt to reach the leader, if there is one.
     connecting: FuturesUnordered<BoxFuture<'static, Option<Connected>>>,
     leader: Option<MemberKey>,
@@ -81,7 +79,7 @@ impl Probe {
     /// If a port is in use, or the credentials are unusable.
     pub async fn start(spec: Spec) -> anyhow::Result<Self> {
         let started = wall_clock().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let member = Config {
+        let member = MemberConfig {
             key: spec.identity.key(),
             address: spec.address,
             generation: u64::try_from(started.as_millis())?,
@@ -123,7 +121,7 @@ impl Probe {
             () = self.drive(stop) => {}
             () = route.resolve() => {}
         }
-        self.member.handle(self.clock.now(), Input::Stop);
+        self.member.handle(self.clock.now(), MemberInput::Stop);
         self.drive(sleep(LEAVE_GRACE)).await;
         self.transport.shutdown().await;
     }
@@ -151,8 +149,8 @@ impl Probe {
                 Some(input) = self.pending.next() => input,
                 Some(connected) = self.connecting.next() => Some(self.connected(connected)),
                 Some(event) = self.events.recv() => self.received(event),
-                nonce = self.echo.reply() => Some(Input::EchoReply { nonce }),
-                () = sleep_until(wake) => Some(Input::Tick),
+                nonce = self.echo.reply() => Some(MemberInput::EchoReply { nonce }),
+                () = sleep_until(wake) => Some(MemberInput::Tick),
                 _ = stats.tick() => {
                     self.log_stats();
                     None
@@ -164,26 +162,26 @@ impl Probe {
         }
     }
 
-    fn received(&mut self, event: OpaqueEvent) -> Option<Input> {
+    fn received(&mut self, event: OpaqueEvent) -> Option<MemberInput> {
         Some(match event {
             OpaqueEvent::Datagram { from, bytes } if self.leader == Some(from) => {
-                Input::LeaderDatagram(bytes)
+                MemberInput::LeaderDatagram(bytes)
             }
-            OpaqueEvent::Datagram { from, bytes } => Input::Datagram { from, bytes },
+            OpaqueEvent::Datagram { from, bytes } => MemberInput::Datagram { from, bytes },
             OpaqueEvent::Link(Event::LinkUp { peer, .. }) if peer.role == Role::Agent => {
-                Input::LinkUp { peer: peer.key() }
+                MemberInput::LinkUp { peer: peer.key() }
             }
             OpaqueEvent::Link(Event::LinkDown { peer, .. }) => {
                 match self.leader.take_if(|leader| *leader == peer) {
-                    Some(_) => Input::LeaderDown,
-                    None => Input::LinkDown { peer },
+                    Some(_) => MemberInput::LeaderDown,
+                    None => MemberInput::LinkDown { peer },
                 }
             }
             OpaqueEvent::Link(_) => return None,
         })
     }
 
-    fn connected(&mut self, connected: Option<Connected>) -> Input {
+    fn connected(&mut self, connected: Option<Connected>) -> MemberInput {
         self.leader = connected.map(|link| link.leader);
         let relayed = connected.map(|link| link.relayed);
         let expiry = self.clock.now() + RELAYED_LINK_LIFETIME;
@@ -195,41 +193,43 @@ impl Probe {
                 None => warn!("cannot reach the leading aggregator; retrying"),
             }
         }
-        relayed.map_or(Input::LeaderDown, |relayed| Input::LeaderUp { relayed })
+        relayed.map_or(MemberInput::LeaderDown, |relayed| MemberInput::LeaderUp {
+            relayed,
+        })
     }
 
     /// The transport counts the datagrams that it cannot send, and the member repeats them.
-    async fn execute(&mut self, output: Output) {
+    async fn execute(&mut self, output: MemberOutput) {
         let transport = self.transport.clone();
         let quic = |address| SocketAddr::new(address, self.ports.quic());
         match output {
-            Output::Dial { peer, address } => {
+            MemberOutput::Dial { peer, address } => {
                 let dial = dial(transport, peer, quic(address));
                 self.pending.push(Box::pin(dial));
             }
-            Output::CheckTcp { id, address } => {
+            MemberOutput::CheckTcp { id, address } => {
                 self.pending.push(Box::pin(check_tcp(id, quic(address))));
             }
-            Output::ConnectLeader => {
+            MemberOutput::ConnectLeader => {
                 let route = Arc::clone(&self.route);
                 let connect = async move { route.connect(&transport).await };
                 self.connecting.clear();
                 self.connecting.push(Box::pin(connect));
             }
-            Output::Close { peer } => transport.close(peer),
-            Output::CloseLeader => {
+            MemberOutput::Close { peer } => transport.close(peer),
+            MemberOutput::CloseLeader => {
                 self.connecting.clear();
                 if let Some(leader) = self.leader.take() {
                     transport.close(leader);
                 }
             }
-            Output::Send { to, bytes } => {
+            MemberOutput::Send { to, bytes } => {
                 let _ = transport.send_opaque(to, bytes);
             }
-            Output::SendLeader(bytes) => {
+            MemberOutput::SendLeader(bytes) => {
                 let _ = self.leader.map(|to| transport.send_opaque(to, bytes));
             }
-            Output::Echo {
+            MemberOutput::Echo {
                 address,
                 nonce,
                 full_size,
@@ -263,16 +263,16 @@ pub async fn answer_echoes(address: IpAddr, ports: Ports) -> Infallible {
     }
 }
 
-async fn dial(transport: Transport, peer: MemberKey, address: SocketAddr) -> Option<Input> {
+async fn dial(transport: Transport, peer: MemberKey, address: SocketAddr) -> Option<MemberInput> {
     let failed = transport.connect(peer, address).await.err();
-    failed.map(|error| Input::DialFailed {
+    failed.map(|error| MemberInput::DialFailed {
         peer,
         answered: error != DialError::Timeout,
     })
 }
 
 /// Nothing listens on the port, but a reset shows that the pod's kernel is reachable.
-async fn check_tcp(id: u64, address: SocketAddr) -> Option<Input> {
+async fn check_tcp(id: u64, address: SocketAddr) -> Option<MemberInput> {
     let connected = timeout(TCP_TIMEOUT, TcpStream::connect(address)).await;
     let answered = connected.is_ok_and(|result| {
         result.map_or_else(
@@ -280,5 +280,5 @@ async fn check_tcp(id: u64, address: SocketAddr) -> Option<Input> {
             |_| true,
         )
     });
-    Some(Input::TcpChecked { id, answered })
+    Some(MemberInput::TcpChecked { id, answered })
 }

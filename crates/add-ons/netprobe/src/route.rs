@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::select_ok;
-use swimlet_member::config::Seed;
-use swimlet_member::seeds::look_up;
+use swimlet_member::{Seed, look_up_seeds};
 use swimlet_protocol::MemberKey;
 use swimlet_transport::Transport;
 use tokio::sync::{Notify, watch};
@@ -46,7 +45,7 @@ impl Route {
     pub(crate) async fn resolve(&self) {
         let [shortest, longest] = LOOKUP_INTERVALS;
         loop {
-            let mut found = look_up(&self.seeds).await;
+            let mut found = look_up_seeds(&self.seeds).await;
             found.retain(|address| {
                 self.relay
                     .is_none_or(|relay| relay.is_ipv4() == address.is_ipv4())

@@ -115,7 +115,6 @@ pub enum Output {
 
 /// The analyzer's counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Stats {
     /// Reports accepted from members.
     pub reports: u64,

@@ -14,12 +14,14 @@
 //! | [`finding`] | confirmed faults |
 //! | [`paths`] | loss and round-trip time by zone, node and pair |
 
-pub mod analyzer;
-pub mod finding;
-pub mod member;
-pub mod paths;
+mod analyzer;
+mod finding;
+mod member;
+mod paths;
 mod roster;
 mod wire;
 
+pub use analyzer::{Analyzer, Input as AnalyzerInput, Output as AnalyzerOutput, Pod};
 pub use finding::{Finding, Kind, Scope};
+pub use member::{Config as MemberConfig, Input as MemberInput, Member, Output as MemberOutput};
 pub use paths::{Paths, Quality, Summary, Table};

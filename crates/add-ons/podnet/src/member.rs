@@ -140,7 +140,6 @@ pub enum Output {
 
 /// A member's gauges and counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Stats {
     /// Other members that foca considers alive or suspect now.
     pub members: u64,

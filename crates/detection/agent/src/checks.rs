@@ -5,18 +5,15 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use swimlet_mesh::Input as MeshInput;
-use swimlet_protocol::NodeName;
-use swimlet_protocol::frame::{Check, SelfReport};
-use swimlet_roles::checks::{self, Looked, Output, TIMEOUT};
-use swimlet_roles::member::Input;
-use swimlet_telemetry::catalogue;
-use swimlet_transport::check;
+use swimlet_process::catalogue;
+use swimlet_protocol::{Check, NodeName, SelfReport};
+use swimlet_roles::{Looked, MemberInput, SELF_CHECK_TIMEOUT, SelfCheckInput, SelfCheckOutput};
+use swimlet_transport::{ProofClient, check_healthz, check_kubelet_port, check_tcp};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::config::AgentConfig;
 use crate::proof::Prover;
-use swimlet_member::config::Seed;
-use swimlet_member::handle::Handle;
+use swimlet_member::{Handle, Seed};
 
 /// For looking the API server's name up.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -78,31 +75,31 @@ impl SelfChecks {
     /// Returns the proof check, which runs as a task of its own.
     pub(crate) fn prover(&self) -> Prover {
         let token = self.proof_token.clone();
-        Prover::new(token.map(|token| check::ProofClient::new(self.port, token)))
+        Prover::new(token.map(|token| ProofClient::new(self.port, token)))
     }
 
     /// Checks and reports again and again. Never returns.
     pub(crate) async fn run(mut self, member: Handle) {
         let clock = member.clock();
-        let mut checks = checks::SelfChecks::new(clock.now(), member.key());
+        let mut checks = swimlet_roles::SelfChecks::new(clock.now(), member.key());
         loop {
             while let Some(output) = checks.poll() {
                 match output {
-                    Output::Look => {
+                    SelfCheckOutput::Look => {
                         let looked = self.look().await;
-                        checks.handle(clock.now(), checks::Input::Looked(looked));
+                        checks.handle(clock.now(), SelfCheckInput::Looked(looked));
                     }
-                    Output::Glance { api } => {
+                    SelfCheckOutput::Glance { api } => {
                         let (healthz, api) = tokio::join!(
-                            check::healthz(self.healthz, TIMEOUT),
+                            check_healthz(self.healthz, SELF_CHECK_TIMEOUT),
                             is_open(self.api.as_mut().filter(|_| api)),
                         );
-                        checks.handle(clock.now(), checks::Input::Glanced { healthz, api });
+                        checks.handle(clock.now(), SelfCheckInput::Glanced { healthz, api });
                     }
-                    Output::Report(report) => {
+                    SelfCheckOutput::Report(report) => {
                         show(&report);
                         member
-                            .feed(Input::Mesh(MeshInput::SelfReport(report)))
+                            .feed(MemberInput::Mesh(MeshInput::SelfReport(report)))
                             .await;
                     }
                 }
@@ -110,14 +107,14 @@ impl SelfChecks {
             // No look is under way here, so the next one is due some time.
             let due = checks.next_wake().unwrap_or_else(|| clock.now());
             sleep_until(clock.instant(due)).await;
-            checks.handle(clock.now(), checks::Input::Wake);
+            checks.handle(clock.now(), SelfCheckInput::Wake);
         }
     }
 
     async fn look(&mut self) -> Looked {
         let (healthz, port, api) = tokio::join!(
-            check::healthz(self.healthz, TIMEOUT),
-            check::kubelet_port(self.port, Some(&self.node), TIMEOUT),
+            check_healthz(self.healthz, SELF_CHECK_TIMEOUT),
+            check_kubelet_port(self.port, Some(&self.node), SELF_CHECK_TIMEOUT),
             is_open(self.api.as_mut()),
         );
         Looked { healthz, port, api }
@@ -157,7 +154,7 @@ impl ApiPath {
 
     async fn reach(&mut self) -> bool {
         for index in 0..self.addresses.len() {
-            if check::tcp(self.addresses[index], TIMEOUT).await {
+            if check_tcp(self.addresses[index], SELF_CHECK_TIMEOUT).await {
                 self.addresses.swap(0, index);
                 return true;
             }

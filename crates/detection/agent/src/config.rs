@@ -4,10 +4,9 @@ use std::net::SocketAddr;
 use std::num::NonZeroU16;
 use std::path::PathBuf;
 
-use swimlet_member::certificate::CertificateFiles;
-use swimlet_member::config::{MemberConfig, Seed};
+use swimlet_member::{CertificateFiles, MemberConfig, Seed};
 use swimlet_netprobe::Ports;
-use swimlet_process::settings::{Errors, Layers};
+use swimlet_process::{Layers, SettingErrors};
 
 /// The files that an agent needs to enrol.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,7 +49,7 @@ pub struct AgentConfig {
 
 impl AgentConfig {
     /// Parses every setting of an agent, or returns all errors.
-    pub fn parse(layers: &Layers, mut errors: Errors) -> Result<Self, Errors> {
+    pub fn parse(layers: &Layers, mut errors: SettingErrors) -> Result<Self, SettingErrors> {
         let member = MemberConfig::parse(layers, &mut errors);
         let certificate = AgentCertificate::parse(layers, &mut errors);
         let seeds_file = layers.optional("seeds-file", &mut errors);
@@ -80,7 +79,7 @@ impl AgentConfig {
 }
 
 impl AgentCertificate {
-    fn parse(layers: &Layers, errors: &mut Errors) -> Option<Self> {
+    fn parse(layers: &Layers, errors: &mut SettingErrors) -> Option<Self> {
         if CertificateFiles::are_set(layers) {
             let files = CertificateFiles::parse(layers, errors)?;
             if layers.is_set("token-file") {

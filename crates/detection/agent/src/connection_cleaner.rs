@@ -9,17 +9,13 @@ use std::time::Duration;
 
 use anyhow::Context;
 use swimlet_cleaner::{Cleaner, GROUP, Settings};
-use swimlet_member::certificate::Lifetimes;
-use swimlet_member::config::Seed;
-use swimlet_member::seeds;
-use swimlet_member::start::Tasks;
-use swimlet_process::settings::{Errors, Layers};
-use swimlet_process::supervisor::{self, Shutdown};
-use swimlet_protocol::identity::identity_in;
-use swimlet_protocol::{Identity, Role};
-use swimlet_telemetry::admin::{self, Metrics, Readiness};
-use swimlet_telemetry::logs;
-use swimlet_transport::{Config, Transport, check, random_reset_seed};
+use swimlet_member::{Lifetimes, Seed, Tasks, literal_seeds, watch_seeds};
+use swimlet_process::{
+    Layers, LogFormat, LogLevel, Metrics, Readiness, SettingErrors, Shutdown, admin_router,
+    serve_admin, supervise,
+};
+use swimlet_protocol::{Identity, Role, identity_in};
+use swimlet_transport::{Config, Transport, is_local, random_reset_seed};
 use tokio::sync::{mpsc, watch};
 use tracing::info;
 
@@ -34,9 +30,9 @@ const READY: &str = "aggregator";
 #[derive(Clone, Debug)]
 pub struct CleanerConfig {
     /// The format of log lines.
-    pub log_format: logs::Format,
+    pub log_format: LogFormat,
     /// The log filter.
-    pub log_level: logs::Level,
+    pub log_level: LogLevel,
     identity: Identity,
     admin_bind: SocketAddr,
     seeds: Vec<Seed>,
@@ -65,7 +61,7 @@ impl CleanerConfig {
     ///
     /// # Errors
     /// All invalid settings, and those in `errors`.
-    pub fn parse(layers: &Layers, mut errors: Errors) -> Result<Self, Errors> {
+    pub fn parse(layers: &Layers, mut errors: SettingErrors) -> Result<Self, SettingErrors> {
         let log_format = layers.plain("log-format", &mut errors);
         let log_level = layers.plain("log-level", &mut errors);
         let cluster = layers.required("cluster-id", &mut errors);
@@ -133,12 +129,12 @@ pub async fn run(config: CleanerConfig, mut shutdown: Shutdown) -> anyhow::Resul
     let metrics = Metrics::install_cleaner().context("cannot set up metrics")?;
     let (readiness, mut tasks) = (Readiness::new(&[READY]), Tasks::new(shutdown.stop_token()));
     // A kubelet behind NAT can report an address that the host does not have.
-    let address = Some(config.admin_bind).filter(|address| check::is_local(*address));
+    let address = Some(config.admin_bind).filter(|address| is_local(*address));
     let address = address.unwrap_or(unspecified(config.admin_bind));
     let listener = tokio::net::TcpListener::bind(address).await;
     let listener = listener.with_context(|| format!("cannot bind {address}; change admin-port"))?;
-    let router = admin::router(metrics, readiness.clone());
-    let serve = supervisor::serve_admin(listener, router, tasks.stop.clone());
+    let router = admin_router(metrics, readiness.clone());
+    let serve = serve_admin(listener, router, tasks.stop.clone());
     tasks.spawn("admin endpoint", serve);
 
     let (identity, signers) = (config.identity, config.seeds.clone());
@@ -169,10 +165,10 @@ pub async fn run(config: CleanerConfig, mut shutdown: Shutdown) -> anyhow::Resul
         .map(|file| crate::follow_seeds_file(file, &mut tasks));
     let (lacks_link, needs_seeds) = watch::channel(true);
     let (found, aggregators) = mpsc::channel(1);
-    found.try_send(seeds::literal(&config.seeds))?;
+    found.try_send(literal_seeds(&config.seeds))?;
     tasks.spawn_until_stop(
         "seeds",
-        seeds::watch(config.seeds, listed, needs_seeds, found),
+        watch_seeds(config.seeds, listed, needs_seeds, found),
     );
 
     info!(%identity, enforces = config.settings.enforces, "connection cleaner started");
@@ -185,5 +181,5 @@ pub async fn run(config: CleanerConfig, mut shutdown: Shutdown) -> anyhow::Resul
         lacks_link,
     };
     tasks.spawn_until_stop("cleaner", cleaner.run(move || readiness.set(READY, true)));
-    supervisor::supervise(tasks.set, shutdown, || transport.shutdown()).await
+    supervise(tasks.set, shutdown, || transport.shutdown()).await
 }

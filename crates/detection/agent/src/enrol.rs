@@ -4,18 +4,15 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use anyhow::{Context, bail};
-use swimlet_protocol::Backoff;
-use swimlet_protocol::Identity;
-use swimlet_transport::enrol::enrol;
-use swimlet_transport::{Credentials, Transport};
+use swimlet_protocol::{Backoff, Identity};
+use swimlet_transport::{Credentials, Transport, enrol};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
 use crate::config::EnrolmentFiles;
-use swimlet_member::certificate::CertificateFile;
-use swimlet_member::certificate::{Lifetimes, RETRY_DELAYS};
-use swimlet_member::config::Seed;
-use swimlet_member::seeds;
+use swimlet_member::{
+    CertificateFile, Lifetimes, RETRY_DELAYS, Seed, look_up_seeds, read_seed_file,
+};
 use swimlet_process::random_seed;
 
 /// Gets and renews an agent's certificate.
@@ -121,14 +118,14 @@ impl Enroller {
         let token = tokio::fs::read_to_string(&self.files.token).await;
         let token = token.with_context(|| format!("cannot read {}", self.files.token.display()))?;
         let listed = match &self.seeds_file {
-            Some(file) => seeds::read_file(file).await,
+            Some(file) => read_seed_file(file).await,
             None => Vec::new(),
         };
         let token = token.trim();
         let Err(mut failures) = self.ask_each(listed.clone(), &authorities, token).await else {
             return Ok(());
         };
-        let mut resolved = seeds::look_up(&self.seeds).await;
+        let mut resolved = look_up_seeds(&self.seeds).await;
         resolved.retain(|address| !listed.contains(address));
         match self.ask_each(resolved, &authorities, token).await {
             Ok(()) => return Ok(()),

@@ -2,40 +2,43 @@
 //! crate must not depend on a Kubernetes client (docs/adr/0003).
 
 mod checks;
-pub mod config;
+mod config;
 #[cfg(target_os = "linux")]
-pub mod connection_cleaner;
-pub mod enrol;
-pub mod network_probe;
+mod connection_cleaner;
+mod enrol;
+mod network_probe;
 mod proof;
 mod relay;
 
 use anyhow::Context;
+use swimlet_process::{
+    Metrics, Readiness, Shutdown, admin_router, bind_admin, serve_admin, supervise,
+};
 use swimlet_protocol::{MemberKey, Role};
-use swimlet_roles::member::Event;
-use swimlet_telemetry::admin::{self, Metrics, Readiness};
+use swimlet_roles::MemberEvent;
 use swimlet_transport::{Credentials, Transport};
 use tokio::sync::{mpsc, watch};
 use tracing::info;
 
-use crate::config::{AgentCertificate, AgentConfig};
-use crate::enrol::Enroller;
+use crate::config::AgentCertificate;
 pub use checks::SelfChecks;
-use swimlet_member::activity::{Activity, Subscriber};
-use swimlet_member::addresses::{self, Addresses};
-use swimlet_member::certificate::Lifetimes;
-use swimlet_member::handle::Handle;
-use swimlet_member::seeds;
-use swimlet_member::start::{self, Tasks};
-use swimlet_process::supervisor::{self, Shutdown};
+pub use config::{AgentConfig, EnrolmentFiles};
+#[cfg(target_os = "linux")]
+pub use connection_cleaner::{CleanerConfig, run as run_cleaner};
+pub use enrol::Enroller;
+pub use network_probe::{ProbeConfig, run as run_network_probe};
+use swimlet_member::{
+    ADDRESSES_READY, Activity, Addresses, Handle, Lifetimes, ListedSeeds, MemberSpec, Subscriber,
+    Tasks, follow_seed_file, leave_mesh, start_member,
+};
 
 /// What must hold before the agent is ready.
-const READY: &[&str] = &["mesh", addresses::READY];
+const READY: &[&str] = &["mesh", ADDRESSES_READY];
 
 /// What an agent is made of.
 pub struct Spec {
     /// Its mesh member.
-    pub member: start::Spec,
+    pub member: MemberSpec,
     /// Its checks of the local kubelet and the API server.
     pub checks: SelfChecks,
     /// The conditions behind `/readyz`.
@@ -48,13 +51,13 @@ pub struct Spec {
 pub async fn run(mut config: AgentConfig, mut shutdown: Shutdown) -> anyhow::Result<()> {
     let metrics = Metrics::install(Role::Agent).context("cannot set up metrics")?;
     let readiness = Readiness::new(READY);
-    let listener = admin::bind(config.member.admin_bind).await?;
+    let listener = bind_admin(config.member.admin_bind).await?;
     let mut tasks = Tasks::new(shutdown.stop_token());
     let addresses = Addresses::choose(&mut config.member)?;
     tasks.spawn_until_stop("address watch", addresses.watch(readiness.clone()));
     // It answers while the certificate is waited for, or the kubelet would restart the pod.
-    let router = admin::router(metrics, readiness.clone());
-    let serve = supervisor::serve_admin(listener, router, tasks.stop.clone());
+    let router = admin_router(metrics, readiness.clone());
+    let serve = serve_admin(listener, router, tasks.stop.clone());
     tasks.spawn("admin endpoint", serve);
     let (credentials, enroller) = tokio::select! {
         credentials = credentials(&config) => credentials,
@@ -65,9 +68,9 @@ pub async fn run(mut config: AgentConfig, mut shutdown: Shutdown) -> anyhow::Res
     };
     let listed_seeds = (config.seeds_file.clone()).map(|file| follow_seeds_file(file, &mut tasks));
     let spec = Spec {
-        member: start::Spec {
+        member: MemberSpec {
             listed_seeds,
-            ..start::Spec::from_config(&config.member, credentials, config.kubelet_port.get())
+            ..MemberSpec::from_config(&config.member, credentials, config.kubelet_port.get())
         },
         checks: SelfChecks::new(&config),
         readiness: readiness.clone(),
@@ -86,15 +89,15 @@ pub async fn run(mut config: AgentConfig, mut shutdown: Shutdown) -> anyhow::Res
     }
     let bind: Vec<_> = config.member.bind.iter().map(ToString::to_string).collect();
     info!(identity = %config.member.identity, bind = %bind.join(","), "agent started");
-    supervisor::supervise(tasks.set, shutdown, || async move {
-        start::leave(&member, transport).await;
+    supervise(tasks.set, shutdown, || async move {
+        leave_mesh(&member, transport).await;
     })
     .await
 }
 
-fn follow_seeds_file(file: std::path::PathBuf, tasks: &mut Tasks) -> seeds::Listed {
+fn follow_seeds_file(file: std::path::PathBuf, tasks: &mut Tasks) -> ListedSeeds {
     let (sender, listed) = watch::channel(Vec::new());
-    tasks.spawn_until_stop("seeds file", seeds::follow_file(file, sender));
+    tasks.spawn_until_stop("seeds file", follow_seed_file(file, sender));
     listed
 }
 
@@ -113,7 +116,7 @@ async fn credentials(config: &AgentConfig) -> (Credentials, Option<Enroller>) {
 
 /// Starts an agent's tasks.
 pub async fn assemble(spec: Spec, tasks: &mut Tasks) -> anyhow::Result<(Handle, Transport)> {
-    let started = start::start(spec.member, tasks).await?;
+    let started = start_member(spec.member, tasks).await?;
     let member = started.handle;
     // Only the latest request matters. The initial value is never read.
     let (proof_requests, requested) = watch::channel(member.key());
@@ -133,7 +136,7 @@ pub async fn assemble(spec: Spec, tasks: &mut Tasks) -> anyhow::Result<(Handle, 
 
 /// Sets readiness from mesh events, and passes them to the subscriber and the proof check.
 async fn listen(
-    mut events: mpsc::Receiver<Event>,
+    mut events: mpsc::Receiver<MemberEvent>,
     readiness: Readiness,
     me: MemberKey,
     subscriber: Subscriber,
@@ -141,22 +144,22 @@ async fn listen(
 ) {
     while let Some(event) = events.recv().await {
         match event {
-            Event::Mesh(event) => {
+            MemberEvent::Mesh(event) => {
                 readiness.set("mesh", true);
                 subscriber.notify(me, || Activity::Mesh(event));
             }
-            Event::Heard(_) => readiness.set("mesh", true),
-            Event::ProofRequested { by } => {
+            MemberEvent::Heard(_) => readiness.set("mesh", true),
+            MemberEvent::ProofRequested { by } => {
                 proof_requests.send_replace(by);
             }
             // For aggregators; nobody sends or asks them of an agent.
-            Event::Verified { .. }
-            | Event::View { .. }
-            | Event::Proof { .. }
-            | Event::ProofsRelayed(_)
-            | Event::Observers { .. }
-            | Event::Refused { .. }
-            | Event::Members(_) => {}
+            MemberEvent::Verified { .. }
+            | MemberEvent::View { .. }
+            | MemberEvent::Proof { .. }
+            | MemberEvent::ProofsRelayed(_)
+            | MemberEvent::Observers { .. }
+            | MemberEvent::Refused { .. }
+            | MemberEvent::Members(_) => {}
         }
     }
 }

@@ -3,15 +3,10 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use swimlet_member::certificate::Lifetimes;
-use swimlet_member::config::Seed;
-use swimlet_member::start::Tasks;
-use swimlet_netprobe::probe::{Probe, Spec, answer_echoes};
-use swimlet_netprobe::{Ports, identity_for};
-use swimlet_process::settings::{Errors, Layers};
-use swimlet_process::supervisor::{self, Shutdown};
+use swimlet_member::{Lifetimes, Seed, Tasks};
+use swimlet_netprobe::{Ports, Probe, ProbeSpec, answer_echoes, identity_for};
+use swimlet_process::{Clock, Layers, LogFormat, LogLevel, SettingErrors, Shutdown, supervise};
 use swimlet_protocol::{Identity, Role};
-use swimlet_telemetry::{Clock, logs};
 use tracing::info;
 
 use crate::config::EnrolmentFiles;
@@ -21,9 +16,9 @@ use crate::enrol::Enroller;
 #[derive(Clone, Debug)]
 pub struct ProbeConfig {
     /// The format of log lines.
-    pub log_format: logs::Format,
+    pub log_format: LogFormat,
     /// The log filter.
-    pub log_level: logs::Level,
+    pub log_level: LogLevel,
     identity: Identity,
     address: IpAddr,
     ports: Ports,
@@ -37,7 +32,7 @@ impl ProbeConfig {
     ///
     /// # Errors
     /// All invalid settings, and those in `errors`.
-    pub fn parse(layers: &Layers, mut errors: Errors) -> Result<Self, Errors> {
+    pub fn parse(layers: &Layers, mut errors: SettingErrors) -> Result<Self, SettingErrors> {
         let log_format = layers.plain("log-format", &mut errors);
         let log_level = layers.plain("log-level", &mut errors);
         let cluster = layers.required("cluster-id", &mut errors);
@@ -99,7 +94,7 @@ pub async fn run(config: ProbeConfig, mut shutdown: Shutdown) -> anyhow::Result<
             return Ok(());
         }
     };
-    let spec = Spec {
+    let spec = ProbeSpec {
         identity: identity.clone(),
         address: config.address,
         ports: config.ports,
@@ -114,5 +109,5 @@ pub async fn run(config: ProbeConfig, mut shutdown: Shutdown) -> anyhow::Result<
     tasks.spawn_until_stop("certificate renewal", renewal);
     tasks.spawn("probe", probe.run(tasks.stop.clone().cancelled_owned()));
     info!(%identity, address = %config.address, "network probe started");
-    supervisor::supervise(tasks.set, shutdown, || async {}).await
+    supervise(tasks.set, shutdown, || async {}).await
 }

@@ -1,11 +1,10 @@
 //! Runs the proof check against this node's kubelet while aggregators ask for it (ADR 42).
 
-use swimlet_member::handle::Handle;
+use swimlet_member::Handle;
+use swimlet_process::catalogue;
 use swimlet_protocol::MemberKey;
-use swimlet_roles::ProofCheck;
-use swimlet_roles::proof::{Input, Output, TIMEOUT};
-use swimlet_telemetry::catalogue;
-use swimlet_transport::check::ProofClient;
+use swimlet_roles::{PROOF_TIMEOUT, ProofCheck, ProofInput, ProofOutput};
+use swimlet_transport::ProofClient;
 use tokio::sync::watch;
 use tokio::time::sleep_until;
 use tracing::{info, warn};
@@ -32,11 +31,11 @@ impl Prover {
         loop {
             while let Some(output) = schedule.poll() {
                 match output {
-                    Output::Check => {
+                    ProofOutput::Check => {
                         let passed = self.check().await;
-                        schedule.handle(clock.now(), Input::Checked { passed });
+                        schedule.handle(clock.now(), ProofInput::Checked { passed });
                     }
-                    Output::Member(input) => member.feed(input).await,
+                    ProofOutput::Member(input) => member.feed(input).await,
                 }
             }
             let due = schedule.next_wake();
@@ -45,8 +44,8 @@ impl Prover {
             }
             let wake = clock.instant(due.unwrap_or_else(|| clock.now()));
             let input = tokio::select! {
-                Ok(()) = requests.changed() => Input::Requested { by: *requests.borrow() },
-                () = sleep_until(wake), if due.is_some() => Input::Wake,
+                Ok(()) = requests.changed() => ProofInput::Requested { by: *requests.borrow() },
+                () = sleep_until(wake), if due.is_some() => ProofInput::Wake,
                 // The agent is shutting down.
                 else => std::future::pending().await,
             };
@@ -57,7 +56,7 @@ impl Prover {
     async fn check(&mut self) -> bool {
         let result = match &mut self.client {
             Some(client) => client
-                .check(TIMEOUT)
+                .check(PROOF_TIMEOUT)
                 .await
                 .map_err(|error| error.to_string()),
             None => Err("the setting proof-token-file is not set".to_owned()),

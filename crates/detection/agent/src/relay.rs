@@ -3,9 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use swimlet_member::handle::Handle;
-use swimlet_netprobe::Ports;
-use swimlet_netprobe::relay::Relay;
+use swimlet_member::Handle;
+use swimlet_netprobe::{Ports, Relay};
 use swimlet_protocol::Role;
 use tracing::warn;
 

@@ -1,8 +1,8 @@
 //! A feed of what members observe and decide. The demo narrates it and the benchmarks count it.
 
+use swimlet_judge::Decision;
 use swimlet_mesh::Event as MeshEvent;
 use swimlet_protocol::MemberKey;
-use swimlet_verdict::Decision;
 use tokio::sync::mpsc;
 
 /// One item of the feed.

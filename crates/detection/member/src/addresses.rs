@@ -8,8 +8,8 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use anyhow::bail;
-use swimlet_telemetry::admin::Readiness;
-use swimlet_transport::check;
+use swimlet_process::Readiness;
+use swimlet_transport::is_local;
 use tokio::time::sleep;
 use tracing::{error, info, warn};
 
@@ -53,7 +53,7 @@ fn available(addresses: &[SocketAddr]) -> BTreeSet<IpAddr> {
             // Fails if the kernel lacks the IP family.
             UdpSocket::bind((address.ip(), 0)).is_ok()
         } else {
-            check::is_local(**address)
+            is_local(**address)
         }
     };
     let available = addresses.iter().filter(is_available);

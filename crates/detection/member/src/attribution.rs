@@ -5,8 +5,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use swimlet_protocol::NodeName;
-use swimlet_protocol::frame::PortAnswer;
+use swimlet_protocol::{NodeName, PortAnswer};
 
 /// The host that answered in place of the checked node.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]

@@ -6,12 +6,8 @@ use std::num::NonZeroU16;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-use swimlet_protocol::member::ADDRESSES_MAX;
-use swimlet_protocol::{ClusterId, Identity, NodeName, Role, Zone};
-use swimlet_telemetry::logs;
-
-use swimlet_process::settings::For;
-use swimlet_process::settings::{Errors, Layers};
+use swimlet_process::{Layers, LogFormat, LogLevel, SettingErrors, SettingsFor};
+use swimlet_protocol::{ADDRESSES_MAX, ClusterId, Identity, NodeName, Role, Zone};
 
 /// Outside the NodePort and ephemeral ranges, and next to Kubernetes' own ports.
 const AGENT_PORT: u16 = 10_270;
@@ -40,9 +36,9 @@ pub struct MemberConfig {
     /// The address of `/livez`, `/readyz` and `/metrics`.
     pub admin_bind: SocketAddr,
     /// The format of log lines.
-    pub log_format: logs::Format,
+    pub log_format: LogFormat,
     /// The log filter.
-    pub log_level: logs::Level,
+    pub log_level: LogLevel,
 }
 
 /// `HOST:PORT`, where the host is an address or a DNS name.
@@ -61,10 +57,12 @@ pub struct SeedError;
 
 impl MemberConfig {
     /// Parses the shared settings, and adds each problem to `errors`.
-    pub fn parse(layers: &Layers, errors: &mut Errors) -> Option<Self> {
+    pub fn parse(layers: &Layers, errors: &mut SettingErrors) -> Option<Self> {
         let role = match layers.role() {
-            For::Aggregator => Role::Aggregator,
-            For::Agent | For::Both | For::Fencer | For::Client => Role::Agent,
+            SettingsFor::Aggregator => Role::Aggregator,
+            SettingsFor::Agent | SettingsFor::Both | SettingsFor::Fencer | SettingsFor::Client => {
+                Role::Agent
+            }
         };
         let cluster = layers.required::<ClusterId>("cluster-id", errors);
         let name = layers.required::<NodeName>("name", errors);
@@ -149,7 +147,7 @@ fn bind_addresses(
     layers: &Layers,
     port: u16,
     hosts: &[IpAddr],
-    errors: &mut Errors,
+    errors: &mut SettingErrors,
 ) -> Vec<SocketAddr> {
     if hosts.is_empty() {
         errors.add(
@@ -202,7 +200,7 @@ fn admin_address(
     layers: &Layers,
     role: Role,
     hosts: &[IpAddr],
-    errors: &mut Errors,
+    errors: &mut SettingErrors,
 ) -> Option<SocketAddr> {
     let port = match role {
         Role::Agent => AGENT_ADMIN_PORT,

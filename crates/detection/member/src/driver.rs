@@ -9,13 +9,13 @@ use std::pin::pin;
 use std::time::Duration;
 
 use swimlet_mesh::Input as MeshInput;
-use swimlet_protocol::frame::PortAnswer;
-use swimlet_protocol::member::MemberRecord;
-use swimlet_protocol::{ClusterId, Delay, Frame, MemberKey, MemberState, Moment, NodeName, Role};
-use swimlet_roles::member::{Event, Input, Member, Output};
-use swimlet_telemetry::Clock;
-use swimlet_transport::runtime::sleep_until;
-use swimlet_transport::{Event as LinkEvent, EventReceiver, Transport, check};
+use swimlet_process::Clock;
+use swimlet_protocol::{
+    ClusterId, Delay, Frame, MemberKey, MemberRecord, MemberState, Moment, NodeName, PortAnswer,
+    Role,
+};
+use swimlet_roles::{Member, MemberEvent, MemberInput, MemberOutput};
+use swimlet_transport::{Event as LinkEvent, EventReceiver, Reply, Transport, sleep_until};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::sleep;
@@ -31,7 +31,7 @@ use super::outbox::Outbox;
 use super::rejections::{Check, Rejections};
 use super::state::PEERS_MAX;
 #[cfg(feature = "test-hooks")]
-use crate::{round_trips::Stopwatch, swarm::Shared};
+use crate::swarm::Shared;
 use swimlet_api::v1;
 
 /// The capacity of the command queue. The judge's inputs come by the thousand, so it sends them in
@@ -80,8 +80,6 @@ pub(crate) struct Driver {
     gauges_due: Moment,
     #[cfg(feature = "test-hooks")]
     shared: Option<Shared>,
-    #[cfg(feature = "test-hooks")]
-    stopwatch: Option<Stopwatch>,
 }
 
 /// The result of a kubelet port check.
@@ -90,7 +88,7 @@ struct CheckResult {
     port: SocketAddr,
     node: Option<NodeName>,
     started: Moment,
-    reply: check::Reply,
+    reply: Reply,
 }
 
 enum Received {
@@ -106,7 +104,7 @@ impl Driver {
         setup: Setup,
         transport: Transport,
         links: EventReceiver,
-    ) -> (Self, Handle, mpsc::Receiver<Event>) {
+    ) -> (Self, Handle, mpsc::Receiver<MemberEvent>) {
         let (commands, commands_receiver) = mpsc::channel(COMMANDS_MAX);
         let (outbox, events) = Outbox::new(transport.dropped_signs_of_life().clone());
         let log = MeshLog::new(setup.record.role);
@@ -151,11 +149,7 @@ impl Driver {
             log,
             gauges_due: Moment::ORIGIN,
             #[cfg(feature = "test-hooks")]
-            shared: setup.shared.clone(),
-            #[cfg(feature = "test-hooks")]
-            stopwatch: setup
-                .shared
-                .map(|shared| Stopwatch::new(shared.round_trips)),
+            shared: setup.shared,
         };
         (driver, handle, events)
     }
@@ -186,7 +180,7 @@ impl Driver {
                 },
                 Some(done) = self.checks.join_next() => self.on_checked(done),
                 found = next(&mut self.found) => match found {
-                    Some(addresses) => self.feed(Input::Mesh(MeshInput::Seeds(addresses))),
+                    Some(addresses) => self.feed(MemberInput::Mesh(MeshInput::Seeds(addresses))),
                     None => self.found = None,
                 },
                 () = sleep_until(self.clock.instant(wake).into_std()) => {}
@@ -212,11 +206,11 @@ impl Driver {
         if let Ok(command) = self.commands.try_recv() {
             self.on_command(command);
         }
-        self.feed(Input::Wake);
+        self.feed(MemberInput::Wake);
         self.delay.send_replace(self.member.mesh().delay());
     }
 
-    fn feed(&mut self, input: Input) {
+    fn feed(&mut self, input: MemberInput) {
         self.member.handle(self.clock.now(), input);
     }
 
@@ -234,13 +228,7 @@ impl Driver {
                 debug!(member = %self.name(peer), %reason, "cannot connect to a member");
                 MeshInput::DialFailed { peer }
             }
-            LinkEvent::Frame { from, frame } => {
-                #[cfg(feature = "test-hooks")]
-                if let (Some(stopwatch), Frame::Ack(ack)) = (&mut self.stopwatch, &frame) {
-                    stopwatch.answered(self.clock.now(), from, ack.seq);
-                }
-                MeshInput::Frame { from, frame }
-            }
+            LinkEvent::Frame { from, frame } => MeshInput::Frame { from, frame },
             LinkEvent::SyncRequested {
                 from,
                 token,
@@ -262,14 +250,14 @@ impl Driver {
                 return;
             }
         };
-        self.feed(Input::Mesh(input));
+        self.feed(MemberInput::Mesh(input));
     }
 
     fn on_checked(&mut self, done: Result<CheckResult, JoinError>) {
         match done {
             Ok(checked) => {
                 let (token, answer) = (checked.token, self.attribute(&checked));
-                self.feed(Input::Checked { token, answer });
+                self.feed(MemberInput::Checked { token, answer });
             }
             // The verifier times out a check that has no result.
             Err(error) => warn!(%error, "the task that checks a kubelet port failed"),
@@ -281,7 +269,7 @@ impl Driver {
     fn attribute(&mut self, checked: &CheckResult) -> PortAnswer {
         let hosts = Hosts {
             advertised: &self.advertised,
-            is_local: &check::is_local,
+            is_local: &swimlet_transport::is_local,
             is_node: &|name| {
                 let agent = MemberKey::of(&self.cluster, Role::Agent, name);
                 agent == self.member.key() || self.member.mesh().member(agent).is_some()
@@ -337,7 +325,7 @@ impl Driver {
                 send_reply(reply, addresses.take(PEERS_MAX).collect());
             }
             Command::Leave(reply) => {
-                self.feed(Input::Mesh(MeshInput::Leave));
+                self.feed(MemberInput::Mesh(MeshInput::Leave));
                 self.drain_outputs();
                 send_reply(reply, ());
             }
@@ -347,28 +335,24 @@ impl Driver {
     fn drain_outputs(&mut self) {
         while let Some(output) = self.member.poll() {
             match output {
-                Output::Dial { peer, addresses } => self.transport.dial(&peer, &addresses),
-                Output::Close { peer } => self.transport.close(peer),
-                Output::Send { to, frame } => self.transmit(to, &frame),
-                Output::Join { address, request } => self.transport.join(address, request),
-                Output::Sync { to, request } => self.transport.sync(to, request),
-                Output::SyncReply { token, parts } => self.transport.reply(token, parts),
-                Output::CheckPort {
+                MemberOutput::Dial { peer, addresses } => self.transport.dial(&peer, &addresses),
+                MemberOutput::Close { peer } => self.transport.close(peer),
+                MemberOutput::Send { to, frame } => self.transmit(to, &frame),
+                MemberOutput::Join { address, request } => self.transport.join(address, request),
+                MemberOutput::Sync { to, request } => self.transport.sync(to, request),
+                MemberOutput::SyncReply { token, parts } => self.transport.reply(token, parts),
+                MemberOutput::CheckPort {
                     token,
                     port,
                     node,
                     limit,
                 } => self.check(token, port, node, limit),
-                Output::Event(event) => self.emit(event),
+                MemberOutput::Event(event) => self.emit(event),
             }
         }
     }
 
     fn transmit(&mut self, to: MemberKey, frame: &Frame) {
-        #[cfg(feature = "test-hooks")]
-        if let (Some(stopwatch), Frame::Probe(probe)) = (&mut self.stopwatch, frame) {
-            stopwatch.sent(self.clock.now(), to, probe.seq);
-        }
         // The transport counts the failure, and the member's timers treat it as packet loss.
         if let Err(error) = self.transport.send(to, frame) {
             debug!(member = %self.name(to), %error, "cannot send a frame");
@@ -377,7 +361,7 @@ impl Driver {
 
     fn check(&mut self, token: u64, port: SocketAddr, node: Option<NodeName>, limit: Duration) {
         let transport = self.transport.clone();
-        let (started, deadline) = (self.clock.now(), self.clock.sleep(limit));
+        let (started, deadline) = (self.clock.now(), sleep(limit));
         #[cfg(feature = "test-hooks")]
         let permit = self
             .shared
@@ -400,8 +384,8 @@ impl Driver {
         });
     }
 
-    fn emit(&mut self, event: Event) {
-        if let Event::Refused { by } = event
+    fn emit(&mut self, event: MemberEvent) {
+        if let MemberEvent::Refused { by } = event
             && let Some(suppressed) = self.log_limiter.due(self.clock.now())
         {
             warn!(
@@ -410,7 +394,7 @@ impl Driver {
                 "rejected a verification or proof request from a member that is not an aggregator"
             );
         }
-        if let Event::Mesh(event) = &event {
+        if let MemberEvent::Mesh(event) = &event {
             self.log.event(self.clock.now(), self.member.mesh(), event);
         }
         self.outbox.emit(event);

@@ -1,8 +1,8 @@
 //! Exports a member's state and counters as metrics.
 
+use swimlet_process::catalogue;
 use swimlet_protocol::{MemberState, Moment};
 use swimlet_roles::Member;
-use swimlet_telemetry::catalogue;
 use swimlet_transport::Transport;
 
 pub(super) fn export(member: &Member, transport: &Transport, now: Moment) {

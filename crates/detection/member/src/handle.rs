@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use swimlet_mesh::Stats;
+use swimlet_process::Clock;
 use swimlet_protocol::{Delay, MemberKey, MemberRecord, Role};
-use swimlet_roles::member::Input;
-use swimlet_telemetry::Clock;
+use swimlet_roles::MemberInput;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use swimlet_api::v1::Member;
@@ -27,8 +27,8 @@ pub struct Handle {
 
 /// An input or a query for the driver.
 pub(super) enum Command {
-    Feed(Input),
-    FeedBatch(Vec<Input>),
+    Feed(MemberInput),
+    FeedBatch(Vec<MemberInput>),
     KnowsOthers(oneshot::Sender<bool>),
     Paths(oneshot::Sender<BTreeSet<SocketAddr>>),
     Stats(oneshot::Sender<Stats>),
@@ -55,14 +55,14 @@ impl Handle {
     }
 
     /// Sends one input to the member.
-    pub async fn feed(&self, input: Input) {
+    pub async fn feed(&self, input: MemberInput) {
         // If the driver has stopped, its owner is stopping too.
         drop(self.commands.send(Command::Feed(input)).await);
     }
 
     /// Waits for space in the driver's queue, and sends one batch from the front of `inputs`.
     /// Cancel-safe: a cancelled call removes nothing.
-    pub async fn feed_first(&self, inputs: &mut VecDeque<Input>) {
+    pub async fn feed_first(&self, inputs: &mut VecDeque<MemberInput>) {
         match self.commands.reserve().await {
             Ok(permit) => {
                 let count = inputs.len().min(BATCH_MAX);
@@ -132,7 +132,7 @@ mod tests {
             commands,
             delay: watch::Sender::default().subscribe(),
         };
-        let input = |index: u64| Input::Observers {
+        let input = |index: u64| MemberInput::Observers {
             subject: MemberKey(index),
         };
         let count = BATCH_MAX as u64 * 2 + 1;
@@ -152,7 +152,7 @@ mod tests {
             }
         }
         let subjects = fed.into_iter().map(|input| match input {
-            Input::Observers { subject } => subject.0,
+            MemberInput::Observers { subject } => subject.0,
             other => panic!("{other:?}"),
         });
         assert!(subjects.eq(0..count));

@@ -5,8 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use swimlet_mesh::{Event, Mesh};
-use swimlet_protocol::frame::{Finding, PortAnswer};
-use swimlet_protocol::{MemberKey, MemberState, Moment, Role};
+use swimlet_protocol::{Finding, MemberKey, MemberState, Moment, PortAnswer, Role};
 use tracing::{debug, info, warn};
 
 use crate::log_limiter::LogLimiter;
@@ -178,7 +177,7 @@ mod tests {
     use std::sync::Arc;
 
     use swimlet_mesh::{Commons, Roster};
-    use swimlet_protocol::member::MemberRecord;
+    use swimlet_protocol::MemberRecord;
     use swimlet_protocol::{ClusterId, Generation, Zone};
 
     use super::*;

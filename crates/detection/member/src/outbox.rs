@@ -1,9 +1,9 @@
 //! The bounded queue of a member's events, and the resync after an overflow.
 
 use swimlet_mesh::Event as MeshEvent;
+use swimlet_process::catalogue;
 use swimlet_protocol::{MemberKey, MemberState};
-use swimlet_roles::member::Event;
-use swimlet_telemetry::catalogue;
+use swimlet_roles::MemberEvent;
 use swimlet_transport::{DroppedSignsOfLife, Priority};
 use tokio::sync::mpsc;
 
@@ -13,7 +13,7 @@ const EVENTS_MAX: usize = 4_096;
 
 /// The sending end of the queue.
 pub(super) struct Outbox {
-    events: mpsc::Sender<Event>,
+    events: mpsc::Sender<MemberEvent>,
     dropped_signs_of_life: DroppedSignsOfLife,
     /// Whether a change of the membership was dropped since the last snapshot of all members.
     needs_resync: bool,
@@ -21,7 +21,9 @@ pub(super) struct Outbox {
 
 impl Outbox {
     /// Returns an outbox and its receiving end.
-    pub(super) fn new(dropped_signs_of_life: DroppedSignsOfLife) -> (Self, mpsc::Receiver<Event>) {
+    pub(super) fn new(
+        dropped_signs_of_life: DroppedSignsOfLife,
+    ) -> (Self, mpsc::Receiver<MemberEvent>) {
         let (events, receiver) = mpsc::channel(EVENTS_MAX);
         let outbox = Self {
             events,
@@ -32,7 +34,7 @@ impl Outbox {
     }
 
     /// Queues an event, or drops and counts it if the queue is full.
-    pub(super) fn emit(&mut self, event: Event) {
+    pub(super) fn emit(&mut self, event: MemberEvent) {
         let priority = priority_of(&event);
         if self.events.capacity() > priority.reserved(EVENTS_MAX)
             && let Ok(permit) = self.events.try_reserve()
@@ -46,59 +48,57 @@ impl Outbox {
     }
 
     /// After a drop, queues a snapshot of all members once the queue is less than half full.
-    pub(super) fn resync(&mut self, snapshot: impl FnOnce() -> Event) {
+    pub(super) fn resync(&mut self, snapshot: impl FnOnce() -> MemberEvent) {
         if self.needs_resync && self.events.capacity() > EVENTS_MAX / 2 {
             self.needs_resync = self.events.try_send(snapshot()).is_err();
         }
     }
 }
 
-fn priority_of(event: &Event) -> Priority {
+fn priority_of(event: &MemberEvent) -> Priority {
     match event {
         _ if event.is_repeated() => Priority::Evidence,
         // A proof shows life, but the next one follows within 10 s.
-        Event::Proof { .. }
-        | Event::ProofsRelayed(_)
-        | Event::View { .. }
-        | Event::Mesh(
+        MemberEvent::Proof { .. }
+        | MemberEvent::ProofsRelayed(_)
+        | MemberEvent::View { .. }
+        | MemberEvent::Mesh(
             MeshEvent::Missed { .. }
             | MeshEvent::StateChanged {
                 to: MemberState::Suspect,
                 ..
             },
         ) => Priority::Evidence,
-        Event::Heard(_)
-        | Event::Verified { .. }
-        | Event::Mesh(MeshEvent::Claim(_) | MeshEvent::Report(_)) => Priority::SignOfLife,
+        MemberEvent::Heard(_)
+        | MemberEvent::Verified { .. }
+        | MemberEvent::Mesh(MeshEvent::Claim(_) | MeshEvent::Report(_)) => Priority::SignOfLife,
         _ => Priority::StateChange,
     }
 }
 
 /// Returns the members that an event shows to be alive.
-fn vouches_for(event: &Event) -> Vec<MemberKey> {
+fn vouches_for(event: &MemberEvent) -> Vec<MemberKey> {
     match event {
-        Event::Heard(member) | Event::Proof { by: member, .. } => vec![*member],
-        Event::ProofsRelayed(proofs) => proofs.iter().map(|(agent, _)| *agent).collect(),
-        Event::Verified { by, answers } => answers.vouches_for().chain([*by]).collect(),
-        Event::Mesh(MeshEvent::Claim(claim)) => Vec::from_iter(claim.vouches_for()),
-        Event::Mesh(MeshEvent::Report(report)) => vec![report.node],
+        MemberEvent::Heard(member) | MemberEvent::Proof { by: member, .. } => vec![*member],
+        MemberEvent::ProofsRelayed(proofs) => proofs.iter().map(|(agent, _)| *agent).collect(),
+        MemberEvent::Verified { by, answers } => answers.vouches_for().chain([*by]).collect(),
+        MemberEvent::Mesh(MeshEvent::Claim(claim)) => Vec::from_iter(claim.vouches_for()),
+        MemberEvent::Mesh(MeshEvent::Report(report)) => vec![report.node],
         _ => Vec::new(),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use swimlet_protocol::frame::{
-        AgentAnswer, Answer, Claim, Finding, PortAnswer, Proof, Verified,
-    };
+    use swimlet_protocol::{AgentAnswer, Answer, Claim, Finding, PortAnswer, Proof, Verified};
     use swimlet_protocol::{Bounded, Generation};
 
     use super::*;
 
     const RESERVED: usize = EVENTS_MAX / 4;
 
-    fn accusation() -> Event {
-        Event::Mesh(MeshEvent::Claim(Claim {
+    fn accusation() -> MemberEvent {
+        MemberEvent::Mesh(MeshEvent::Claim(Claim {
             accuser: MemberKey(1),
             subject: MemberKey(2),
             generation: Generation(1),
@@ -119,7 +119,7 @@ mod tests {
         for _ in 0..2 * EVENTS_MAX {
             outbox.emit(accusation());
         }
-        outbox.emit(Event::Heard(MemberKey(2)));
+        outbox.emit(MemberEvent::Heard(MemberKey(2)));
         assert_eq!(events.len(), EVENTS_MAX - RESERVED + 1);
         while let Ok(event) = events.try_recv() {
             outbox.resync(|| unreachable!("only repeated events were dropped: {event:?}"));
@@ -132,7 +132,7 @@ mod tests {
         let (mut outbox, mut events) = Outbox::new(DroppedSignsOfLife::default());
         let (by, proof) = (MemberKey(1), Proof::default());
         for (burst, queued) in [(2_000, 2_000), (20_000, EVENTS_MAX - RESERVED)] {
-            (0..burst).for_each(|_| outbox.emit(Event::Proof { by, proof }));
+            (0..burst).for_each(|_| outbox.emit(MemberEvent::Proof { by, proof }));
             assert_eq!(events.len(), queued);
         }
         while events.try_recv().is_ok() {
@@ -145,7 +145,7 @@ mod tests {
         let dropped = DroppedSignsOfLife::default();
         let (mut outbox, mut events) = Outbox::new(dropped.clone());
         for _ in 0..EVENTS_MAX {
-            outbox.emit(Event::Heard(MemberKey(9)));
+            outbox.emit(MemberEvent::Heard(MemberKey(9)));
         }
         let answer = |(subject, agent, agent_reached_ms, port)| Answer {
             index: 0,
@@ -168,9 +168,9 @@ mod tests {
             answers: Bounded::fill(&mut found.into_iter().map(answer)),
         };
         let by = MemberKey(1);
-        outbox.emit(Event::Verified { by, answers });
+        outbox.emit(MemberEvent::Verified { by, answers });
         outbox.emit(accusation());
-        outbox.emit(Event::Mesh(MeshEvent::Left { key: MemberKey(7) }));
+        outbox.emit(MemberEvent::Mesh(MeshEvent::Left { key: MemberKey(7) }));
         assert_eq!(dropped.take(), Some([1, 4, 5, 8, 9].map(MemberKey).into()));
         while events.try_recv().is_ok() {
             outbox.resync(|| unreachable!("no change of the membership was dropped"));
@@ -181,15 +181,15 @@ mod tests {
     fn one_resync_follows_dropped_events_once_the_reader_catches_up() {
         let (mut outbox, mut events) = Outbox::new(DroppedSignsOfLife::default());
         for _ in 0..=EVENTS_MAX {
-            outbox.emit(Event::Mesh(MeshEvent::Left { key: MemberKey(2) }));
+            outbox.emit(MemberEvent::Mesh(MeshEvent::Left { key: MemberKey(2) }));
         }
         outbox.resync(|| unreachable!("the reader has not caught up"));
         while events.len() >= EVENTS_MAX / 2 {
             events.try_recv().unwrap();
         }
-        outbox.resync(|| Event::Members(Vec::new()));
+        outbox.resync(|| MemberEvent::Members(Vec::new()));
         outbox.resync(|| unreachable!("one resync suffices"));
         let last = std::iter::from_fn(|| events.try_recv().ok()).last();
-        assert_eq!(last, Some(Event::Members(Vec::new())));
+        assert_eq!(last, Some(MemberEvent::Members(Vec::new())));
     }
 }

@@ -11,9 +11,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use swimlet_protocol::Moment;
-use swimlet_protocol::frame::PortAnswer;
-use swimlet_roles::baseline::PORTS_MAX;
+use swimlet_protocol::{Moment, PortAnswer};
+use swimlet_roles::BASELINE_PORTS_MAX;
 
 /// How long one ICMP error shows that the host runs: twice the default interval between two.
 const SIGN_OF_LIFE: Duration = Duration::from_secs(2);
@@ -88,7 +87,7 @@ impl Rejections {
             outage.refuses_until = outage.refuses_until.max(at + lasts);
         }
         let refuses = now < outage.refuses_until;
-        if self.0.len() < PORTS_MAX {
+        if self.0.len() < BASELINE_PORTS_MAX {
             self.0.insert(check.port, outage);
         }
         if refuses {

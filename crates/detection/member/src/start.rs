@@ -3,12 +3,10 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
-use swimlet_process::random_seed;
+use swimlet_process::{Clock, OwnMetrics, catalogue, random_seed};
 
 use swimlet_protocol::{Bounded, Identity, MemberRecord, Zone};
-use swimlet_roles::member::Event;
-use swimlet_telemetry::admin::OwnMetrics;
-use swimlet_telemetry::{Clock, catalogue};
+use swimlet_roles::MemberEvent;
 use swimlet_transport::{Config as TransportConfig, Credentials, Enrolment, Transport};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -21,7 +19,7 @@ use super::seeds;
 use super::state::StateFile;
 use crate::config::{MemberConfig, Seed};
 #[cfg(feature = "test-hooks")]
-use crate::swarm::{self, Shared};
+use crate::swarm::Shared;
 
 /// How often the live peers are saved to the state directory.
 const SAVE_PEERS_EVERY: Duration = Duration::from_secs(60);
@@ -59,7 +57,7 @@ pub struct Started {
     /// Its QUIC endpoint.
     pub transport: Transport,
     /// The events that it emits.
-    pub events: mpsc::Receiver<Event>,
+    pub events: mpsc::Receiver<MemberEvent>,
     /// Its own entry in the member list.
     pub record: MemberRecord,
 }
@@ -144,11 +142,6 @@ impl Tasks {
 /// Binds the mesh port and starts the member's tasks.
 pub async fn start(spec: Spec, tasks: &mut Tasks) -> anyhow::Result<Started> {
     let clock = Clock::start();
-    #[cfg(feature = "test-hooks")]
-    let clock = tasks
-        .shared
-        .as_ref()
-        .map_or(clock, |shared| Clock::among(shared.tempo));
     let mut state = StateFile::open(spec.state_dir.as_deref());
     let record = MemberRecord {
         role: spec.identity.role,
@@ -162,8 +155,6 @@ pub async fn start(spec: Spec, tasks: &mut Tasks) -> anyhow::Result<Started> {
         enrolments: spec.enrolments,
         ..TransportConfig::new(spec.identity.clone(), spec.bind, state.reset_seed())
     };
-    #[cfg(feature = "test-hooks")]
-    let config = swarm::slowed(config, clock);
     let (transport, links) = Transport::start(config, spec.credentials).await?;
     let (found_sender, found) = mpsc::channel(1);
     let (needs_seeds, needs_seeds_receiver) = watch::channel(true);
@@ -223,7 +214,7 @@ async fn save_peers_forever(mut state: StateFile, member: Handle, transport: Tra
 
 #[cfg(test)]
 mod tests {
-    use swimlet_transport::ca::Authority;
+    use swimlet_transport::Authority;
     use tokio::time::timeout;
 
     use super::*;

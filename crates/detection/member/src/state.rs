@@ -116,7 +116,7 @@ pub fn replace_file(path: &Path, content: &[u8]) -> std::io::Result<()> {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    let mut file = swimlet_process::os::create_private(&temporary)?;
+    let mut file = swimlet_process::create_private(&temporary)?;
     file.write_all(content)?;
     file.sync_all()?;
     std::fs::rename(temporary, path)

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use swimlet_protocol::stream::{SYNC_MEMBERS_MAX, SyncMember, SyncPart, SyncRequest, range_of};
-use swimlet_protocol::{Bounded, MemberKey, MemberState, Moment, Role};
+use swimlet_protocol::{
+    Bounded, MemberKey, MemberState, Moment, Role, SYNC_MEMBERS_MAX, SyncMember, SyncPart,
+    SyncRequest, range_of,
+};
 
 use crate::api::Output;
 use crate::constants::{

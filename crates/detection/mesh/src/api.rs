@@ -4,10 +4,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swimlet_protocol::frame::{Claim, ProbeOutcome, SelfReport};
-use swimlet_protocol::stream::{SyncPart, SyncRequest};
 use swimlet_protocol::{
-    ClusterId, Frame, Generation, Identity, Incarnation, MemberKey, MemberRecord, MemberState,
+    Claim, ClusterId, Frame, Generation, Identity, Incarnation, MemberKey, MemberRecord,
+    MemberState, ProbeOutcome, SelfReport, SyncPart, SyncRequest,
 };
 
 /// The configuration of a mesh member.

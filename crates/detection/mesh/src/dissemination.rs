@@ -7,8 +7,7 @@
 mod broadcast;
 mod queue;
 
-use swimlet_protocol::frame::{News, Update};
-use swimlet_protocol::{Frame, MemberKey, Moment};
+use swimlet_protocol::{Frame, MemberKey, Moment, News, Update};
 
 pub(crate) use self::broadcast::{Broadcasts, send_to};
 use self::queue::GossipQueue;

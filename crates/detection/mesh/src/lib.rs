@@ -27,8 +27,8 @@
 //! | `timers`, `runtime` | the tick scheduler; outputs, counters and randomness |
 
 mod anti_entropy;
-pub mod api;
-pub mod constants;
+mod api;
+mod constants;
 mod dissemination;
 mod health;
 mod home;
@@ -44,13 +44,14 @@ mod recruiter;
 mod reports;
 mod rings;
 mod runtime;
-pub mod stats;
+mod stats;
 mod suspicion;
 mod switches;
-pub mod table;
+mod table;
 mod timers;
 
 pub use api::{Config, Event, Input, Output};
+pub use constants::{GOSSIP_INTERVAL, KEEP_INTERVAL};
 pub use key_index::Commons;
 pub use mesh::Mesh;
 pub use stats::Stats;

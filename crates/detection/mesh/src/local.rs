@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use swimlet_protocol::frame::{Leave, Update};
-use swimlet_protocol::stream::{SYNC_RANGES, digest_of, range_of};
 use swimlet_protocol::{
-    ClusterId, Frame, Generation, Incarnation, MemberKey, MemberRecord, MemberState, Moment, Role,
+    ClusterId, Frame, Generation, Incarnation, Leave, MemberKey, MemberRecord, MemberState, Moment,
+    Role, SYNC_RANGES, Update, digest_of, range_of,
 };
 
 use crate::api::Event;

@@ -4,8 +4,7 @@
 
 use std::time::Duration;
 
-use swimlet_protocol::frame::ProbeOutcome;
-use swimlet_protocol::{Delay, Frame, MemberKey, MemberState, Moment, Role};
+use swimlet_protocol::{Delay, Frame, MemberKey, MemberState, Moment, ProbeOutcome, Role};
 
 use crate::anti_entropy::AntiEntropy;
 use crate::api::{Config, Event, Input, Output};

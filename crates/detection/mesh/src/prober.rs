@@ -11,8 +11,7 @@ mod turns;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use swimlet_protocol::frame::{Ack, ProbeOutcome};
-use swimlet_protocol::{Few, MemberKey, MemberState, Moment};
+use swimlet_protocol::{Ack, Few, MemberKey, MemberState, Moment, ProbeOutcome};
 
 pub(crate) use self::indirect::IndirectResult;
 pub(crate) use self::target::Requester;

@@ -5,8 +5,7 @@ mod outbox;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swimlet_protocol::frame::{Claim, Finding, SelfReport};
-use swimlet_protocol::{MemberKey, MemberState, Moment};
+use swimlet_protocol::{Claim, Finding, MemberKey, MemberState, Moment, SelfReport};
 
 use self::outbox::{Order, Outbox, Received};
 use crate::api::Event;

@@ -12,9 +12,9 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use swimlet_protocol::stream::{SYNC_RANGES, range_of};
 use swimlet_protocol::{
-    Few, Generation, Incarnation, MemberKey, MemberRecord, MemberState, Moment, Role, Zone,
+    Few, Generation, Incarnation, MemberKey, MemberRecord, MemberState, Moment, Role, SYNC_RANGES,
+    Zone, range_of,
 };
 
 use crate::constants::{LOOKOUTS_MAX, MEMBERS_MAX, OBSERVERS};

@@ -26,7 +26,6 @@ const SLOT_MICROS: u64 = 30_000_000 / u64::BITS as u64;
 
 /// How late a member's timers have fired.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Delay {
     recent: Duration,
     woken_at: Moment,

@@ -11,9 +11,9 @@ use crate::bounded::Bounded;
 /// Largest encoded message in bytes.
 pub const ENROL_BYTES_MAX: usize = 16 * 1_024;
 /// The maximum token length in bytes. ServiceAccount tokens are 1 to 2 KB.
-pub const TOKEN_BYTES_MAX: usize = 8 * 1_024;
+pub(crate) const TOKEN_BYTES_MAX: usize = 8 * 1_024;
 /// The maximum length of a signing request in bytes. One for a P-256 key is about 250 bytes.
-pub const CSR_BYTES_MAX: usize = 1_024;
+pub(crate) const CSR_BYTES_MAX: usize = 1_024;
 /// The maximum length of a certificate chain in bytes. One certificate is about 800 bytes.
 pub const CHAIN_BYTES_MAX: usize = 8 * 1_024;
 /// The maximum length of a refusal reason in bytes.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 /// Longest name of a Node, in bytes (RFC 1123 subdomain, as the API server has it).
 pub const NODE_NAME_BYTES_MAX: usize = 253;
 /// Longest label value, which a zone is, in bytes.
-pub const ZONE_BYTES_MAX: usize = 63;
+pub(crate) const ZONE_BYTES_MAX: usize = 63;
 /// Longest cluster id, in bytes: it is the trust domain of a SPIFFE ID, which
 /// SPIFFE bounds at 255; we stay below a DNS label's length.
 pub const CLUSTER_ID_BYTES_MAX: usize = 63;

@@ -7,18 +7,15 @@ mod wire;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 use std::time::Duration;
 
-use swimlet_protocol::frame::{Verify, View};
-use swimlet_protocol::member::ADDRESSES_MAX;
-use swimlet_protocol::{
-    Bounded, Delay, Frame, Generation, MemberKey, MemberRecord, Moment, NodeName,
-};
-use swimlet_verdict::{
+use swimlet_judge::{
     Ask, Decision, HeartbeatRequest, Input as JudgeInput, Judge, NodeRef, NodeSeen, Notice,
-    Output as JudgeOutput, Policy, Routes, SeenShare, SignsOfLife, StepDownReason, Verdict,
-    WaitingPods, WriteOutcome,
+    Output as JudgeOutput, PodOrder, SeenShare, StepDownReason, Verdict, WriteOutcome,
+};
+use swimlet_protocol::{
+    ADDRESSES_MAX, Bounded, Delay, Frame, Generation, MemberKey, MemberRecord, Moment, NodeName,
+    Verify, View,
 };
 
 use crate::baseline::KubeletPort;
@@ -28,11 +25,11 @@ use relay::ProofRelay;
 
 /// The delay after [`Aggregator::next_wake`] beyond which the process counts as paused or starved.
 /// A busy machine is a few tenths of a second late; the shortest failure threshold is one second.
-pub const PAUSED: Duration = Duration::from_secs(1);
+pub(crate) const PAUSED: Duration = Duration::from_secs(1);
 /// The interval at which this aggregator sends its view to the others and emits [`Output::Stand`].
 pub const VIEW_EVERY: Duration = Duration::from_secs(5);
 /// The maximum delay before the next view after Nodes were added, removed or readdressed.
-pub const VIEW_SOON: Duration = Duration::from_secs(1);
+pub(crate) const VIEW_SOON: Duration = Duration::from_secs(1);
 /// The capacity of the output queue, which holds the views for the other aggregators and the
 /// expansion of one judge output. The caller drains it after each input.
 const OUTPUTS_MAX: usize = 16_384;
@@ -55,11 +52,12 @@ pub struct Aggregator {
     /// is gossiped once the node is marked. Keyed by Node to bound the map, because the writer
     /// never reports a decision that it replaced or dropped.
     unreachable: BTreeMap<NodeName, (u64, MemberKey)>,
+    lease_holder: String,
     nodes_changed: bool,
     view_due: Moment,
     relay: ProofRelay,
     outputs: VecDeque<Output>,
-    /// The CPU time reported through [`Self::worked`] since the last input.
+    /// The CPU time reported through [`Input::Worked`] since the last input.
     worked: Duration,
     /// How late the judge's own timer has fired, apart from the member's.
     timer_delay: Delay,
@@ -70,7 +68,7 @@ pub struct Aggregator {
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The judge's configuration, which includes this aggregator's key.
-    pub judge: swimlet_verdict::Config,
+    pub judge: swimlet_judge::Config,
     /// This aggregator's member record.
     pub record: MemberRecord,
     /// The Node that the aggregator runs on, if configured; otherwise it is found by address.
@@ -82,8 +80,14 @@ pub struct Config {
 pub enum Input {
     /// An event from this aggregator's own mesh member.
     Member(Event),
-    /// An input from the Kubernetes client: Nodes, heartbeats, leadership or write outcomes.
-    Edge(JudgeInput),
+    /// An input for the judge from outside the mesh, mostly from the Kubernetes client.
+    Client(JudgeInput),
+    /// The holder in the election's Lease: an aggregator's name, an underscore and a suffix.
+    LeaseHolder(String),
+    /// The recent delay of this aggregator's member; see [`JudgeInput::Late`].
+    MemberDelay(Duration),
+    /// The CPU time spent on the last input and its outputs; see [`JudgeInput::Worked`].
+    Worked(Duration),
     /// Time passed. Due at [`Aggregator::next_wake`].
     Wake,
 }
@@ -97,10 +101,20 @@ pub enum Output {
     /// A node's verdict changed. Mark the node if the verdict requires it, and report the outcome
     /// with [`JudgeInput::Written`].
     Decide(Box<Decision>),
+    /// Pass this order to the pod marker.
+    Pods(NodeRef, PodOrder),
+    /// Pass the nodes with an open case to the pod marker.
+    OpenCases(BTreeSet<NodeName>),
     /// Read this node's Lease live: [`JudgeInput::Lease`].
     ReadLease(NodeRef),
     /// Patch this agent pod. Report a failure with [`JudgeInput::RequestFailed`].
     RequestHeartbeat(HeartbeatRequest),
+    /// Patch this Node's status, and report the end with [`JudgeInput::NodeRequestEnded`].
+    RequestThroughNode(NodeRef),
+    /// Leave the API server that may have failed with this control-plane node.
+    LeaveApiServer(NodeName),
+    /// The nodes whose agents answer, for the detection of the regime. Emitted every [`VIEW_EVERY`].
+    Answering(BTreeSet<NodeName>),
     /// Release the election's Lease.
     StepDown(StepDownReason),
     /// Whether to run for leader. Emitted every [`VIEW_EVERY`], which is also the time to refresh
@@ -120,7 +134,7 @@ pub enum Output {
     Notice(Notice),
 }
 
-/// The aggregator's counters, in addition to [`swimlet_verdict::Stats`].
+/// The aggregator's counters, in addition to [`swimlet_judge::Stats`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
     /// Pauses of the process that were noticed here.
@@ -142,7 +156,7 @@ impl Aggregator {
     /// Creates an aggregator with some of the judge's safeguards disabled, for tests.
     #[cfg(feature = "test-hooks")]
     #[must_use]
-    pub fn with_switches(now: Moment, config: Config, switches: swimlet_verdict::Switches) -> Self {
+    pub fn with_switches(now: Moment, config: Config, switches: swimlet_judge::Switches) -> Self {
         let judge = Judge::with_switches(now, config.judge, switches);
         Self::with_judge(now, config, judge)
     }
@@ -156,6 +170,7 @@ impl Aggregator {
             aggregators: BTreeMap::new(),
             advertised: BTreeMap::new(),
             unreachable: BTreeMap::new(),
+            lease_holder: String::new(),
             nodes_changed: false,
             view_due: now,
             relay: ProofRelay::default(),
@@ -173,16 +188,29 @@ impl Aggregator {
     /// If the call is so late that the process must have been paused ([`Self::is_late`]), the judge
     /// learns of the pause first.
     pub fn handle(&mut self, now: Moment, input: Input) {
+        match input {
+            Input::Worked(took) => {
+                self.worked += took;
+                self.feed_judge(now, JudgeInput::Worked(took));
+            }
+            Input::MemberDelay(late) => self.feed_judge(now, JudgeInput::Late(late)),
+            Input::LeaseHolder(holder) => self.lease_holder = holder,
+            Input::Member(event) => self.step(now, |role| role.on_event(now, event)),
+            Input::Client(input) => self.step(now, |role| role.on_cluster_input(now, input)),
+            Input::Wake => self.step(now, |role| {
+                role.feed_judge(now, JudgeInput::LeaderHost(role.leader_host()));
+                role.feed_judge(now, JudgeInput::Wake);
+            }),
+        }
+    }
+
+    fn step(&mut self, now: Moment, apply: impl FnOnce(&mut Self)) {
         // The member may run on another thread, and not have noticed this delay yet.
         let late = now.since(self.next_wake());
         self.timer_delay.record(now, late);
-        self.record_delay(now, late);
+        self.feed_judge(now, JudgeInput::Late(late));
         self.detect_pause(now);
-        match input {
-            Input::Member(event) => self.on_event(now, event),
-            Input::Edge(input) => self.on_cluster_input(now, input),
-            Input::Wake => self.feed_judge(now, JudgeInput::Wake),
-        }
+        apply(self);
         if now >= self.view_due {
             self.publish(now);
         }
@@ -191,71 +219,10 @@ impl Aggregator {
         }
     }
 
-    /// Sets a node's policy, like [`Judge::set_policy`]. Drain the outputs afterwards.
-    /// [`Judge::policy`] returns the policy of a node or of a decision about it.
-    pub fn set_policy(&mut self, now: Moment, node: &NodeRef, policy: Option<Policy>) {
-        self.detect_pause(now);
-        self.judge.set_policy(now, node, policy);
-    }
-
-    /// Like [`Judge::set_routes`]. Drain the outputs afterwards.
-    pub fn set_routes(&mut self, now: Moment, node: &NodeName, routes: Routes) {
-        self.detect_pause(now);
-        self.judge.set_routes(now, node, routes);
-    }
-
-    /// Like [`Judge::set_in_tree_grace`].
-    pub const fn set_in_tree_grace(&mut self, grace: Option<Duration>) {
-        self.judge.set_in_tree_grace(grace);
-    }
-
-    /// Like [`Judge::record_delay`]. Pass the recent delay of this aggregator's member before each input.
-    pub fn record_delay(&mut self, now: Moment, late: Duration) {
-        self.judge.record_delay(now, late);
-    }
-
     /// Returns how late the judge's own timer has fired.
     #[must_use]
     pub const fn timer_delay(&self) -> Delay {
         self.timer_delay
-    }
-
-    /// Like [`Judge::set_request_backlog`].
-    pub const fn set_request_backlog(&mut self, has_backlog: bool) {
-        self.judge.set_request_backlog(has_backlog);
-    }
-
-    /// Like [`Judge::take_node_request`].
-    pub fn take_node_request(&mut self) -> Option<NodeRef> {
-        self.judge.take_node_request()
-    }
-
-    /// Like [`Judge::fail_node_request`].
-    pub fn fail_node_request(&mut self, node: &NodeRef) {
-        self.judge.fail_node_request(node);
-    }
-
-    /// Like [`Judge::observe_without_requests`].
-    pub const fn observe_without_requests(&mut self, default: swimlet_verdict::Mode) {
-        self.judge.observe_without_requests(default);
-    }
-
-    /// Like [`Judge::set_waiting_pods`]. Drain the outputs afterwards.
-    pub fn set_waiting_pods(&mut self, now: Moment, pods: Arc<WaitingPods>) {
-        self.detect_pause(now);
-        self.judge.set_waiting_pods(now, pods);
-    }
-
-    /// Like [`Judge::prove_off`]. Drain the outputs afterwards.
-    pub fn prove_off(&mut self, now: Moment, node: &NodeRef, read_at: Moment) -> bool {
-        self.detect_pause(now);
-        self.judge.prove_off(now, node, read_at)
-    }
-
-    /// Like [`Judge::restart_evidence`]. Drain the outputs afterwards.
-    pub fn restart_evidence(&mut self, now: Moment, agent: MemberKey) {
-        self.detect_pause(now);
-        self.judge.restart_evidence(now, agent);
     }
 
     fn detect_pause(&mut self, now: Moment) {
@@ -278,12 +245,6 @@ impl Aggregator {
         }
     }
 
-    /// Like [`Judge::take_silent_api_host`]. Call it before draining the outputs, so that their requests
-    /// use new connections.
-    pub const fn take_silent_api_host(&mut self) -> Option<NodeName> {
-        self.judge.take_silent_api_host()
-    }
-
     /// Returns the latest time at which to send [`Input::Wake`].
     #[must_use]
     pub fn next_wake(&self) -> Moment {
@@ -299,13 +260,6 @@ impl Aggregator {
         self.lateness(now) > PAUSED
     }
 
-    /// Reports the CPU time spent on the last call and its outputs, like [`Judge::worked`]. Call it
-    /// before the next input.
-    pub fn worked(&mut self, took: Duration) {
-        self.worked += took;
-        self.judge.worked(took);
-    }
-
     /// Returns how late a call at `now` is, excluding this process's own work.
     fn lateness(&self, now: Moment) -> Duration {
         now.since(self.next_wake()).saturating_sub(self.worked)
@@ -315,15 +269,6 @@ impl Aggregator {
     #[must_use]
     pub const fn judge(&self) -> &Judge {
         &self.judge
-    }
-
-    /// Like [`Judge::signs_of_life`], with the generation of the node's agent.
-    #[must_use]
-    pub fn signs_of_life(&self, now: Moment, node: &NodeRef) -> Option<SignsOfLife> {
-        let mut signs = self.judge.signs_of_life(now, node)?;
-        let agent = self.advertised.get(&self.nodes.get(&node.name)?.key);
-        signs.generation = agent.map(|(generation, _)| *generation);
-        Some(signs)
     }
 
     /// Returns the watched Nodes.
@@ -407,6 +352,8 @@ impl Aggregator {
     fn on_judge_output(&mut self, output: JudgeOutput) {
         match output {
             JudgeOutput::Decide(decision) => self.decide(decision),
+            JudgeOutput::Pods { node, order } => self.push_output(Output::Pods(node, order)),
+            JudgeOutput::OpenCases(nodes) => self.push_output(Output::OpenCases(nodes)),
             JudgeOutput::Observe { subject } => {
                 self.send_to_member(member::Input::Observers { subject })
             }
@@ -427,6 +374,10 @@ impl Aggregator {
             JudgeOutput::RequestHeartbeat(request) => {
                 self.push_output(Output::RequestHeartbeat(request))
             }
+            JudgeOutput::RequestThroughNode(node) => {
+                self.push_output(Output::RequestThroughNode(node))
+            }
+            JudgeOutput::ApiHostSilent(host) => self.push_output(Output::LeaveApiServer(host)),
             JudgeOutput::StepDown { reason } => self.push_output(Output::StepDown(reason)),
             JudgeOutput::SilentHosts(hosts) => {
                 self.push_output(Output::Suspects(self.aggregators_on(&hosts)))
@@ -471,6 +422,11 @@ impl Aggregator {
             self.send_to_member(member::Input::Sweep(self.kubelet_ports()));
         }
         self.push_output(Output::Stand(self.judge.may_stand()));
+        let answering = self
+            .nodes
+            .keys()
+            .filter(|node| self.judge.is_answering(node));
+        self.push_output(Output::Answering(answering.cloned().collect()));
         let SeenShare { alive, of } = self.judge.seen();
         self.send_to_others(&Frame::View(View { alive, of }));
     }

@@ -7,8 +7,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use swimlet_protocol::frame::PortAnswer;
-use swimlet_protocol::{MemberRecord, Moment, NodeName, Role};
+use swimlet_protocol::{MemberRecord, Moment, NodeName, PortAnswer, Role};
 
 /// How long a successful check keeps a kubelet port in the baseline.
 pub const WINDOW: Duration = Duration::from_secs(25 * 60);
@@ -16,13 +15,13 @@ pub const WINDOW: Duration = Duration::from_secs(25 * 60);
 pub const PORTS_MAX: usize = 40_000;
 /// The interval between an observer's checks of its subjects' ports, one port at a time, once each
 /// has been checked. It shortens if a full pass would take longer than [`TURN`].
-pub const INTERVAL: Duration = Duration::from_secs(60);
+pub(crate) const INTERVAL: Duration = Duration::from_secs(60);
 /// The maximum time for one pass over all ports. It is well within the window, so one failed check
 /// does not drop a port from the baseline.
-pub const TURN: Duration = Duration::from_secs(600);
+pub(crate) const TURN: Duration = Duration::from_secs(600);
 /// The interval between checks while a subject's port is still unchecked: ten subjects within five
 /// seconds of startup. Each kubelet receives ten such checks, once.
-pub const START_INTERVAL: Duration = Duration::from_millis(500);
+pub(crate) const START_INTERVAL: Duration = Duration::from_millis(500);
 /// The delay before the first retry of a failed port. It doubles with each failure.
 const RETRY_FIRST: Duration = Duration::from_secs(10);
 /// The number of retries, which take 150 s in total; afterwards the port is checked only

@@ -2,23 +2,22 @@
 
 use std::time::Duration;
 
-use swimlet_mesh::constants::KEEP_INTERVAL;
-use swimlet_protocol::frame::{Check, PortAnswer, SelfReport};
-use swimlet_protocol::{Generation, MemberKey, Moment};
+use swimlet_mesh::KEEP_INTERVAL;
+use swimlet_protocol::{Check, Generation, MemberKey, Moment, PortAnswer, SelfReport};
 
 /// The interval between self-check reports. They also show the aggregators that this agent is
 /// alive.
-pub const INTERVAL: Duration = Duration::from_secs(10);
+pub(crate) const INTERVAL: Duration = Duration::from_secs(10);
 // A report is due before the second keep-alive probe to the aggregator, so they are sent together.
 const _: () = assert!(INTERVAL.as_millis() < 2 * KEEP_INTERVAL.as_millis());
 /// The interval between reports while a check fails, so that a recovery is seen soon.
-pub const INTERVAL_FAILING: Duration = Duration::from_secs(2);
+pub(crate) const INTERVAL_FAILING: Duration = Duration::from_secs(2);
 /// While all checks pass, the API server is checked only once in this many rounds. Otherwise 5,000
 /// nodes would connect to it 500 times a second.
-pub const LOOKS_PER_API: u32 = 3;
+pub(crate) const LOOKS_PER_API: u32 = 3;
 /// A working kubelet port is checked once in this many rounds, which is every five minutes. The
 /// check costs a TLS handshake, and no verdict depends on it while the kubelet reports healthy.
-pub const LOOKS_PER_PORT: u32 = 10 * LOOKS_PER_API;
+pub(crate) const LOOKS_PER_PORT: u32 = 10 * LOOKS_PER_API;
 /// The timeout of each check. A kubelet under load answers slowly, and a verdict needs 50 s of
 /// failure.
 pub const TIMEOUT: Duration = Duration::from_secs(3);

@@ -1,5 +1,5 @@
 //! The logic of swimlet's two roles: what an agent does in addition to [`swimlet_mesh`], and how
-//! an aggregator connects the mesh to [`swimlet_verdict`].
+//! an aggregator connects the mesh to [`swimlet_judge`].
 //!
 //! Like those crates, this one has no socket, clock or randomness. Its state machines have the
 //! same interface: call `handle(now, Input)`, call `poll() -> Option<Output>` until it returns
@@ -25,17 +25,26 @@
 //! The caller drains a state machine's outputs after each input. It delivers pending inputs before
 //! a due [`Member::next_wake`], so that an unread packet is not mistaken for silence.
 
-pub mod aggregator;
-pub mod baseline;
-pub mod checks;
-pub mod member;
-pub mod proof;
+mod aggregator;
+mod baseline;
+mod checks;
+mod member;
+mod proof;
 mod sweep;
-pub mod verifier;
+mod verifier;
 
 pub use aggregator::Aggregator;
+pub use aggregator::{
+    Config as AggregatorConfig, Input as AggregatorInput, Output as AggregatorOutput, VIEW_EVERY,
+};
 pub use baseline::{Baseline, KubeletPort};
+pub use baseline::{PORTS_MAX as BASELINE_PORTS_MAX, WINDOW as BASELINE_WINDOW};
 pub use checks::SelfChecks;
+pub use checks::{
+    Input as SelfCheckInput, Looked, Output as SelfCheckOutput, TIMEOUT as SELF_CHECK_TIMEOUT,
+};
 pub use member::Member;
+pub use member::{Event as MemberEvent, Input as MemberInput, Output as MemberOutput};
 pub use proof::ProofCheck;
+pub use proof::{Input as ProofInput, Output as ProofOutput, TIMEOUT as PROOF_TIMEOUT};
 pub use verifier::Verifier;

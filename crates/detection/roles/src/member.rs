@@ -8,18 +8,20 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 
 use swimlet_mesh::{Commons, Input as MeshInput, Mesh, Output as MeshOutput};
-use swimlet_protocol::frame::{PortAnswer, ProbeOutcome, Verified};
-use swimlet_protocol::{ClusterId, Few, Frame, Identity, MemberKey, MemberRecord, Moment, Role};
+use swimlet_protocol::{
+    ClusterId, Few, Frame, Identity, MemberKey, MemberRecord, Moment, PortAnswer, ProbeOutcome,
+    Role, Verified,
+};
 
 use crate::baseline::KubeletPort;
 use crate::verifier::{self, Subject, Verifier};
-pub use messages::{Event, Input, Output, Stats};
+pub(crate) use messages::Stats;
+pub use messages::{Event, Input, Output};
 use unsent::Unsent;
-pub use unsent::{UNSENT_AGE_MAX, UNSENT_MAX};
 
 /// The maximum number of verification probes in flight: one per subject of each concurrent request
 /// on an aggregator.
-const PROBES_MAX: usize = verifier::REQUESTS_MAX_AGGREGATOR * swimlet_protocol::frame::SUBJECTS_MAX;
+const PROBES_MAX: usize = verifier::REQUESTS_MAX_AGGREGATOR * swimlet_protocol::SUBJECTS_MAX;
 /// The capacity of the output queue. The caller drains it after each input, and one input makes the
 /// mesh emit a few hundred outputs at most.
 const OUTPUTS_MAX: usize = 65_536;

@@ -6,14 +6,13 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use swimlet_protocol::frame::Proof;
-use swimlet_protocol::{Frame, MemberKey, Moment};
+use swimlet_protocol::{Frame, MemberKey, Moment, Proof};
 
 use crate::member;
 
 /// The time between two checks. The kubelet caches a denial for 30 s, so the API server sees every
 /// eighth check, and a lost API server shows within 32 s.
-pub const INTERVAL: Duration = Duration::from_secs(4);
+pub(crate) const INTERVAL: Duration = Duration::from_secs(4);
 /// The time between two checks once they have failed for [`BACK_OFF_AFTER`]. A kubelet does not
 /// cache a rejected token, so each such check costs the API server a TokenReview.
 const BACK_OFF_INTERVAL: Duration = Duration::from_secs(16);
@@ -22,7 +21,7 @@ const BACK_OFF_AFTER: Duration = Duration::from_secs(120);
 /// The timeout of one check.
 pub const TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the checks go on after the last request. It outlasts a restart of the aggregators.
-pub const WANTED_FOR: Duration = Duration::from_secs(120);
+pub(crate) const WANTED_FOR: Duration = Duration::from_secs(120);
 
 /// The state machine that schedules the proof check and reports its state to the aggregator that asked.
 #[derive(Clone, Debug, Default)]

@@ -6,8 +6,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use swimlet_protocol::frame::{Answer, PortAnswer, ProbeOutcome, SUBJECTS_MAX, Verify};
-use swimlet_protocol::{Bounded, MemberKey, Moment, NodeName, Role};
+use swimlet_protocol::{
+    Answer, Bounded, MemberKey, Moment, NodeName, PortAnswer, ProbeOutcome, Role, SUBJECTS_MAX,
+    Verify,
+};
 
 use crate::baseline::{Baseline, KubeletPort, Turns, is_reached};
 use crate::sweep::Sweep;
@@ -15,24 +17,24 @@ use requests::{Request, Waiting};
 
 /// The timeout of a kubelet port check. It is shorter than the second between two rounds, so one
 /// round's answers arrive before the next begins.
-pub const PORT_TIMEOUT: Duration = Duration::from_millis(800);
+pub(crate) const PORT_TIMEOUT: Duration = Duration::from_millis(800);
 /// The timeout of an agent probe. Without a link the mesh dials first, and gives up after 1.5 s;
 /// the judge accepts an answer up to 5 s after the request.
-pub const AGENT_TIMEOUT: Duration = Duration::from_millis(2_500);
+pub(crate) const AGENT_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// The maximum number of concurrent verification requests on an agent: one per round from each
 /// aggregator, for a few rounds.
-pub const REQUESTS_MAX_AGENT: usize = 8;
+pub(crate) const REQUESTS_MAX_AGENT: usize = 8;
 /// The maximum number of concurrent verification requests on an aggregator, which verifies every
 /// case for itself and the other aggregators. It covers a few seconds of rounds, at a few dozen
 /// requests per round in a mass failure.
-pub const REQUESTS_MAX_AGGREGATOR: usize = 256;
+pub(crate) const REQUESTS_MAX_AGGREGATOR: usize = 256;
 /// The maximum number of concurrent port checks for verification: enough for several aggregators'
 /// requests when a zone of that many nodes fails. Each check that waits on a silent port uses one
 /// file descriptor.
-pub const CHECKS_MAX: usize = 2_048;
+pub(crate) const CHECKS_MAX: usize = 2_048;
 /// The maximum number of concurrent port checks for the baseline, in addition to those for
 /// verification.
-pub const BASELINE_CHECKS_MAX: usize = 32;
+pub(crate) const BASELINE_CHECKS_MAX: usize = 32;
 /// The maximum time that a port check is queued. It is then skipped, because its result would
 /// arrive too late.
 const WAIT_MAX: Duration = Duration::from_millis(400);

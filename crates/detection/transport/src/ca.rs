@@ -14,7 +14,7 @@ use rustls::sign::CertifiedKey;
 use swimlet_protocol::{ClusterId, Identity};
 
 use crate::certificate::{provider, validity_of};
-use crate::credentials::Trust;
+use crate::credentials::{Trust, pem_fault};
 
 /// How far `notBefore` is backdated to tolerate clock skew. A member's certificate is backdated by
 /// at most a tenth of its lifetime.
@@ -99,14 +99,16 @@ impl Authority {
     /// If the bundle or the key is invalid, the key does not match, or the certificate may not sign
     /// other certificates.
     pub fn from_pem(certificate_pem: &str, key_pem: &str) -> Result<Self, AuthorityError> {
+        let not_pem = |error| invalid_ca(pem_fault(&error));
         let certificate =
-            CertificateDer::from_pem_slice(certificate_pem.as_bytes()).map_err(invalid_ca)?;
-        let key = PrivateKeyDer::from_pem_slice(key_pem.as_bytes()).map_err(invalid_ca)?;
+            CertificateDer::from_pem_slice(certificate_pem.as_bytes()).map_err(not_pem)?;
+        let key = PrivateKeyDer::from_pem_slice(key_pem.as_bytes()).map_err(not_pem)?;
         // This also checks that the key matches the certificate.
         CertifiedKey::from_der(vec![certificate.clone()], key, &provider()).map_err(invalid_ca)?;
         // Members load the whole bundle, so every certificate in it must be valid.
         Trust::parse(certificate_pem.as_bytes()).map_err(invalid_ca)?;
-        let key = KeyPair::from_pem(key_pem).map_err(invalid_ca)?;
+        let key = KeyPair::from_pem(key_pem);
+        let key = key.map_err(|_| invalid_ca("the key must be a single PKCS #8 section"))?;
         let issuer = Issuer::from_ca_cert_der(&certificate, key).map_err(invalid_ca)?;
         if !issuer.key_usages().contains(&KeyUsagePurpose::KeyCertSign) {
             return Err(invalid_ca(
@@ -284,5 +286,28 @@ impl std::fmt::Debug for Issued {
         f.debug_struct("Issued")
             .field("certificate_pem", &self.certificate_pem)
             .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Credentials;
+
+    #[test]
+    fn a_key_that_lost_its_line_breaks_is_not_quoted() {
+        let identity: Identity = "spiffe://test/node/a".parse().unwrap();
+        let authority = Authority::new(&identity.cluster).unwrap();
+        let issued = authority.issue(&identity, AUTHORITY_VALIDITY).unwrap();
+        let (certificate, ca) = (&issued.certificate_pem, authority.pem());
+        let key = issued.key_pem.replace('\n', " ");
+        let member = |certificate| Credentials::from_pem(certificate, &key, &ca).examine(&identity);
+        for error in [
+            member(certificate).unwrap_err().to_string(),
+            member(&key).unwrap_err().to_string(),
+            Authority::from_pem(&ca, &key).err().unwrap().to_string(),
+        ] {
+            assert!(error.ends_with("check the line breaks"), "{error}");
+        }
     }
 }

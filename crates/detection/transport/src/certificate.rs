@@ -9,8 +9,7 @@ use rustls::crypto::ring::cipher_suite::{
 };
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{CertificateDer, UnixTime};
-use swimlet_protocol::Identity;
-use swimlet_protocol::revocation::UidHash;
+use swimlet_protocol::{Identity, UidHash};
 use x509_parser::extensions::GeneralName;
 use x509_parser::oid_registry::OID_X509_SERIALNUMBER;
 use x509_parser::prelude::{FromDer, X509Certificate};

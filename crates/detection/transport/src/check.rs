@@ -18,8 +18,7 @@ use std::time::Duration;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
-use swimlet_protocol::frame::PortAnswer;
-use swimlet_protocol::{NodeName, lock};
+use swimlet_protocol::{NodeName, PortAnswer, lock};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::coop::unconstrained;
@@ -31,7 +30,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 #[cfg(target_os = "linux")]
 use self::connect::connect;
-pub use self::proof::{ProofClient, ProofError};
+pub use self::proof::ProofClient;
 pub use self::reply::Reply;
 use crate::certificate::provider;
 
@@ -70,7 +69,7 @@ pub async fn kubelet_port<'a>(
 }
 
 /// Like [`kubelet_port`], but times out when `deadline` completes.
-pub async fn kubelet_port_until(
+pub(crate) async fn kubelet_port_until(
     address: SocketAddr,
     node: Option<&NodeName>,
     deadline: impl Future<Output = ()>,

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustls::RootCertStore;
-use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
@@ -240,7 +240,7 @@ impl Snapshot {
         let key =
             PrivateKeyDer::from_pem_slice(&pem.key).map_err(|error| CredentialsError::Pem {
                 what: "private key",
-                reason: error.to_string(),
+                reason: pem_fault(&error).to_owned(),
             })?;
         // This also checks that the key matches the certificate. A half-written rotation fails
         // here, and the next reload picks up both files.
@@ -375,7 +375,7 @@ fn certificates(
         .collect::<Result<Vec<_>, _>>()
         .map_err(|error| CredentialsError::Pem {
             what,
-            reason: error.to_string(),
+            reason: pem_fault(&error).to_owned(),
         })?;
     if found.is_empty() {
         return Err(CredentialsError::Pem {
@@ -384,6 +384,15 @@ fn certificates(
         });
     }
     Ok(found)
+}
+
+/// Describes a PEM error. Its own text quotes a line, which is the whole key if the line breaks were lost.
+pub(crate) fn pem_fault(error: &pem::Error) -> &'static str {
+    match error {
+        pem::Error::NoItemsFound => "it has no section of the expected type",
+        pem::Error::Base64Decode(_) => "a section is not base64",
+        _ => "a BEGIN or END line is missing or malformed; check the line breaks",
+    }
 }
 
 fn leaf_identity(chain: &[CertificateDer<'_>]) -> Result<Identity, Refusal> {

@@ -6,9 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quinn::{Connection, ConnectionError, TransportErrorCode};
-use swimlet_protocol::member::ADDRESSES_MAX;
-use swimlet_protocol::stream::SyncRequest;
-use swimlet_protocol::{Identity, lock};
+use swimlet_protocol::{ADDRESSES_MAX, Identity, SyncRequest, lock};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 

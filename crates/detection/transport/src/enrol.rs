@@ -10,9 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quinn::{Connection, Endpoint, SendStream, TransportConfig};
-use swimlet_protocol::codec::{decode_enrol, encode_enrol};
-use swimlet_protocol::enrol::{CHAIN_BYTES_MAX, ENROL_BYTES_MAX, EnrolMessage, REASON_BYTES_MAX};
-use swimlet_protocol::{Bounded, Identity};
+use swimlet_protocol::{
+    Bounded, CHAIN_BYTES_MAX, ENROL_BYTES_MAX, EnrolMessage, Identity, REASON_BYTES_MAX,
+    decode_enrol, encode_enrol,
+};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 

@@ -3,8 +3,7 @@
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
-use swimlet_protocol::stream::{SyncPart, SyncRequest};
-use swimlet_protocol::{Frame, Identity, MemberKey};
+use swimlet_protocol::{Frame, Identity, MemberKey, SyncPart, SyncRequest};
 use tokio::sync::mpsc;
 
 /// The bounded queue of events.

@@ -18,20 +18,19 @@
 mod accept;
 mod ack_delay;
 mod admission;
-pub mod ca;
+mod ca;
 mod certificate;
-pub mod check;
+mod check;
 mod code;
 mod config;
-pub mod credentials;
+mod credentials;
 mod dial;
 mod endpoint;
-pub mod enrol;
+mod enrol;
 mod enrol_request;
 mod event;
 #[cfg(feature = "test-hooks")]
-#[doc(hidden)]
-pub mod fuzzing;
+mod fuzzing;
 #[cfg(target_os = "linux")]
 mod icmp;
 mod icmp_senders;
@@ -42,7 +41,7 @@ mod pool;
 mod priority;
 mod revocation;
 mod revocation_sync;
-pub mod runtime;
+mod runtime;
 mod shared;
 mod socket;
 mod stats;
@@ -54,16 +53,28 @@ mod transport;
 #[cfg(target_os = "linux")]
 mod udp;
 
+pub use ca::{Authority, Issued, Subject};
+pub use check::{
+    ProofClient, Reply, accept_any_certificate, healthz as check_healthz, is_local,
+    kubelet_port as check_kubelet_port, kubelet_reply, tcp as check_tcp,
+};
 pub use config::{Config, StartError, random_reset_seed};
 pub use credentials::{Credentials, CredentialsError, Validity};
 #[cfg(feature = "test-hooks")]
 pub use endpoint::RECEIVE_BUFFER_LIMIT;
 pub use enrol::Enrolment;
+pub use enrol::{EnrolError, Proof as EnrolProof, enrol};
 pub use event::{
     DialError, Event, EventReceiver, JoinError, LinkLoss, Refusal, RefusedReason, SendError,
 };
+#[cfg(feature = "test-hooks")]
+pub use fuzzing::{certificate as fuzz_certificate, status_line as fuzz_status_line};
 pub use priority::{DroppedSignsOfLife, Priority};
 pub use revocation::Revocations;
+pub use runtime::{
+    multi_threaded as multi_threaded_runtime, single_threaded as single_threaded_runtime,
+    sleep_until,
+};
 pub use stats::Stats;
 pub use transport::link_stats::LinkStats;
 pub use transport::{OpaqueEvent, OpaqueReceiver, Transport};

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quinn::{Connection, ConnectionError};
-use swimlet_protocol::codec::{DecodeError, decode_frame};
-use swimlet_protocol::{Identity, MemberKey};
+use swimlet_protocol::{DecodeError, Identity, MemberKey, decode_frame};
 
 use crate::code;
 use crate::event::{Event, LinkLoss, Refusal, RefusedReason};

@@ -10,7 +10,6 @@ const CONCERNED_MAX: usize = 20_000;
 
 /// The order in which the queues between the socket and the judge drop their items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Priority {
     /// Anti-entropy makes up for it.
     Maintenance,

@@ -11,8 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, UNIX_EPOCH};
 
-use swimlet_protocol::lock;
-use swimlet_protocol::revocation::{HourDigest, RevokedHour, UidHash};
+use swimlet_protocol::{HourDigest, RevokedHour, UidHash, lock};
 use tokio::sync::watch;
 use tokio::time::sleep;
 

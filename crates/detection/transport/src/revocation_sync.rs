@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quinn::{Connection, SendStream};
-use swimlet_protocol::revocation::{HourDigest, REVOKED_HOURS_MAX};
-use swimlet_protocol::{Bounded, Role, StreamMessage};
+use swimlet_protocol::{Bounded, HourDigest, REVOKED_HOURS_MAX, Role, StreamMessage};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::shared::Shared;

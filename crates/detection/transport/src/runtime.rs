@@ -10,7 +10,7 @@ use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
 use swimlet_protocol::lock;
 use tokio::runtime::Builder;
 use tokio::task::JoinSet;
-pub use tokio::time::Sleep;
+pub(crate) use tokio::time::Sleep;
 
 /// More threads would only wake each other: an aggregator of 5,000 nodes requests one core.
 const WORKER_THREADS_MAX: usize = 4;

@@ -7,8 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use quinn::{Connection, ServerConfig, TransportConfig, VarInt};
-use swimlet_protocol::stream::SyncPart;
-use swimlet_protocol::{MemberKey, lock};
+use swimlet_protocol::{MemberKey, SyncPart, lock};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 

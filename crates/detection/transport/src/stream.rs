@@ -1,8 +1,7 @@
 //! Messages on QUIC streams. Each is preceded by its length as a big-endian `u32`.
 
 use quinn::{RecvStream, SendStream};
-use swimlet_protocol::codec::{decode_stream, encode_stream};
-use swimlet_protocol::stream::{STREAM_MESSAGE_BYTES_MAX, StreamMessage};
+use swimlet_protocol::{STREAM_MESSAGE_BYTES_MAX, StreamMessage, decode_stream, encode_stream};
 
 /// Why a sync failed.
 #[derive(Debug, thiserror::Error)]

@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use quinn::{Connection, RecvStream, SendStream};
-use swimlet_protocol::stream::{StreamMessage, SyncPart, SyncRequest};
-use swimlet_protocol::{Identity, MemberKey, lock};
+use swimlet_protocol::{Identity, MemberKey, StreamMessage, SyncPart, SyncRequest, lock};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 

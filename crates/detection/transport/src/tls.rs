@@ -26,8 +26,7 @@ use rustls::{
     AlertDescription, CertificateError, ConfigBuilder, DigitallySignedStruct, DistinguishedName,
     OtherError, SignatureScheme,
 };
-use swimlet_protocol::revocation::UidHash;
-use swimlet_protocol::{Identity, MemberKey, Role};
+use swimlet_protocol::{Identity, MemberKey, Role, UidHash};
 
 use crate::certificate::{identity_of, node_uid, provider, refusal_of, verification_time};
 use crate::config::Config;

@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quinn::SendDatagramError;
-use swimlet_protocol::codec::encode_frame;
-use swimlet_protocol::stream::{SyncPart, SyncRequest};
-use swimlet_protocol::{Frame, Identity, MemberKey, NodeName, lock};
+use swimlet_protocol::{
+    Frame, Identity, MemberKey, NodeName, SyncPart, SyncRequest, encode_frame, lock,
+};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -241,7 +241,7 @@ impl Transport {
         #[cfg(feature = "test-hooks")]
         if self.is_parted_from(port.ip()) {
             deadline.await;
-            return swimlet_protocol::frame::PortAnswer::Silent.into();
+            return swimlet_protocol::PortAnswer::Silent.into();
         }
         check::kubelet_reply(port, node, deadline).await
     }

@@ -9,7 +9,7 @@ use crate::{Policy, Reason};
 impl Step<'_> {
     /// Returns the power-off delay that applies to the node, and the reason to show during it.
     fn delay(&self, policy: &Policy) -> (Duration, Reason) {
-        let planned = self.circumstances.planned_power_off_delay;
+        let planned = self.facts.circumstances.planned_power_off_delay;
         if self.is_planned() && planned > policy.power_off_delay {
             (planned, Reason::PlannedPowerOffDelay)
         } else {

@@ -1,12 +1,11 @@
 //! Decides when proof ends a node mark delay: only if the fence would release the node at once if it
 //! were marked. Every rule of a release therefore applies. Nothing here sends a command or is stored.
 
-use super::{Action, Proof, Step, begin_episode, decide_in};
-use crate::{Circumstances, Facts, Fence, Phase, Ready, Reason};
+use super::{Action, Proof, Step, begin_episode, decide};
+use crate::{Facts, Fence, Phase, Ready, Reason};
 
 /// What the caller does next about a node whose mark is delayed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Early {
     /// Nothing. A later attempt begins with a new [`Preview`].
     Wait,
@@ -39,17 +38,16 @@ impl Preview {
         &self.0
     }
 
-    /// Returns the next step. The circumstances are the ones that a marked Node would have.
+    /// Returns the next step.
     #[must_use]
-    pub fn decide(&self, circumstances: &Circumstances, facts: &Facts) -> Early {
+    pub fn decide(&self, facts: &Facts) -> Early {
         if !facts.policy.as_ref().is_ok_and(|policy| policy.enforce) {
             return Early::Wait;
         }
-        let facts = as_if_marked(facts);
-        let mut circumstances = circumstances.clone();
+        let mut facts = as_if_marked(facts);
         // The stored record belongs to an earlier fence.
-        circumstances.record.planned = circumstances.is_planned(None, &self.0);
-        let next_action = |fence: &Fence| decide_in(&circumstances, Some(fence), &facts);
+        facts.circumstances.record.planned = facts.circumstances.is_planned(None, &self.0);
+        let next_action = |fence: &Fence| decide(Some(fence), &facts);
         let admitted = match next_action(&self.0) {
             Action::ReadPower => return Early::ReadPower,
             Action::Save(fence) if fence.phase == Phase::Admitted => fence,
@@ -76,12 +74,8 @@ fn as_if_marked(facts: &Facts) -> Facts {
 
 /// Returns whether a stored repair has proof that the machine is off, and waits only for the mark.
 #[must_use]
-pub fn awaits_mark(circumstances: &Circumstances, fence: &Fence, facts: &Facts) -> bool {
-    let step = Step {
-        fence,
-        facts,
-        circumstances,
-    };
+pub fn awaits_mark(fence: &Fence, facts: &Facts) -> bool {
+    let step = Step { fence, facts };
     fence.reason == Reason::AwaitingSilence
         && step.check_blockers().is_ok_and(|policy| policy.enforce)
         && matches!(step.proof(), Proof::Off(method) if method != crate::OPERATOR)

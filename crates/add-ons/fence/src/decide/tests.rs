@@ -5,6 +5,7 @@ mod early;
 mod repair;
 
 use super::*;
+use crate::Circumstances;
 use crate::{Deletion, Doubt, Evidence, Health, Host, Leader, Memory, Node, Readings, Taint};
 
 fn fence(phase: Phase, reason: Reason) -> Fence {
@@ -73,19 +74,15 @@ fn facts(powers: &[Power]) -> Facts {
         }),
         confirmed_off: None,
         unfence: None,
+        circumstances: Circumstances::default(),
         health: Health::default(),
         deletion: Deletion::default(),
     }
 }
 
-/// Decides about a node that failed without notice.
-fn unplanned(fence: Option<&Fence>, facts: &Facts) -> Action {
-    decide_in(&Circumstances::default(), fence, facts)
-}
-
 /// Returns the state that the next decision stores.
 fn saved(fence: &Fence, facts: &Facts) -> Fence {
-    match unplanned(Some(fence), facts) {
+    match decide(Some(fence), facts) {
         Action::Save(next) => next,
         other => panic!("expected a new state, got {other:?}"),
     }
@@ -118,9 +115,9 @@ fn a_policy_that_stops_fencing_stops_a_fence_in_progress() {
 fn a_dead_node_with_overlapping_policies_gets_a_stalled_fence() {
     let mut facts = facts(&[Power::Off]);
     facts.policy = Err(Reason::NoPolicy);
-    assert_eq!(unplanned(None, &facts), Action::Idle);
+    assert_eq!(decide(None, &facts), Action::Idle);
     facts.policy = Err(Reason::OverlappingPolicies);
-    let Action::Save(opened) = unplanned(None, &facts) else {
+    let Action::Save(opened) = decide(None, &facts) else {
         panic!("no fence was opened");
     };
     let waiting = saved(&opened, &facts);
@@ -156,7 +153,7 @@ fn the_taint_is_removed_on_return_even_without_a_policy_or_a_leader() {
     );
     facts.node.boot_id = "new".to_owned();
     assert_eq!(
-        unplanned(Some(&saved(&released, &facts)), &facts),
+        decide(Some(&saved(&released, &facts)), &facts),
         Action::Untaint
     );
 }
@@ -167,7 +164,7 @@ fn the_next_method_is_tried_after_a_timeout() {
     let mut fence = fence(Phase::PoweringOff, Reason::PoweringOff);
     for method in ["m0", "m2", "m0"] {
         assert_eq!(
-            unplanned(Some(&fence), &facts),
+            decide(Some(&fence), &facts),
             Action::PowerOff(method.to_owned())
         );
         facts.now += 60;
@@ -189,7 +186,7 @@ fn a_confirmation_counts_only_if_recent_for_this_episode_and_no_device_reports_o
         let mut facts = facts(&[power]);
         facts.confirmed_off = Some(confirmed);
         assert_eq!(
-            unplanned(Some(&fence), &facts) == Action::Taint,
+            decide(Some(&fence), &facts) == Action::Taint,
             taints,
             "{confirmed:?}"
         );
@@ -208,11 +205,11 @@ fn any_sign_of_life_overrules_a_device_that_reports_off() {
         let mut facts = facts(&[Power::Off]);
         facts.node.taint.ours = true;
         let releasing = fence(Phase::Releasing, Reason::ProvenOff);
-        assert_eq!(unplanned(Some(&releasing), &facts), Action::ReleasePods);
+        assert_eq!(decide(Some(&releasing), &facts), Action::ReleasePods);
         sign(&mut facts);
         let aborted = saved(&releasing, &facts);
         assert_eq!(aborted, fence(Phase::Aborted, Reason::NodeAlive));
-        assert_eq!(unplanned(Some(&aborted), &facts), Action::Untaint);
+        assert_eq!(decide(Some(&aborted), &facts), Action::Untaint);
     }
 }
 
@@ -221,7 +218,7 @@ fn an_unfenced_node_is_not_fenced_again_before_its_next_heartbeat() {
     let mut facts = facts(&[Power::Off]);
     facts.unfence = Some(1);
     let ended = saved(&fence(Phase::Released, Reason::AwaitingReturn), &facts);
-    assert_eq!(unplanned(Some(&ended), &facts), Action::Idle);
+    assert_eq!(decide(Some(&ended), &facts), Action::Idle);
     facts.node.heartbeat = "later".to_owned();
     assert_eq!(saved(&ended, &facts).episode, 2);
 }
@@ -266,10 +263,9 @@ fn a_reboot_with_pods_is_not_stalled_by_what_only_a_power_cut_needs() {
     for obstacle in obstacles {
         let mut facts = facts(&[Power::On]);
         obstacle(&mut facts);
-        assert_eq!(
-            decide_in(&circumstances, Some(&waiting), &facts),
-            Action::Wait
-        );
+        let mut planned = facts.clone();
+        planned.circumstances = circumstances.clone();
+        assert_eq!(decide(Some(&waiting), &planned), Action::Wait);
         assert!(
             saved(&waiting, &facts)
                 .reason
@@ -284,8 +280,8 @@ fn a_cordon_or_a_removal_keeps_the_power_on_only_if_it_came_before_the_silence()
         |circumstances| circumstances.cordoned = true,
         |circumstances| circumstances.being_removed = true,
     ];
-    let facts = facts(&[Power::On]);
-    let Action::Save(opened) = unplanned(None, &facts) else {
+    let mut facts = facts(&[Power::On]);
+    let Action::Save(opened) = decide(None, &facts) else {
         panic!("no fence was opened");
     };
     for sign in signs {
@@ -294,19 +290,19 @@ fn a_cordon_or_a_removal_keeps_the_power_on_only_if_it_came_before_the_silence()
             (true, true, Reason::Admitted),
             (false, false, Reason::Admitted),
         ] {
-            let mut circumstances = Circumstances {
+            facts.circumstances = Circumstances {
                 failed_in_service,
                 planned_power_off_delay: Duration::from_secs(61),
                 ..Circumstances::default()
             };
             if precedes_fence {
-                sign(&mut circumstances);
+                sign(&mut facts.circumstances);
             }
-            circumstances.record = circumstances.record_for(None, &opened, &facts);
-            sign(&mut circumstances);
-            let action = decide_in(&circumstances, Some(&opened), &facts);
+            facts.circumstances.record = facts.record_for(None, &opened);
+            sign(&mut facts.circumstances);
+            let action = decide(Some(&opened), &facts);
             let is_expected = matches!(&action, Action::Save(next) if next.reason == reason);
-            assert!(is_expected, "{circumstances:?}: {action:?}");
+            assert!(is_expected, "{:?}: {action:?}", facts.circumstances);
         }
     }
 }
@@ -318,7 +314,7 @@ fn a_power_on_first_clears_the_reason_that_delayed_it() {
     facts.policy.as_mut().unwrap().power_on = PowerOn::Always;
     let next = saved(&fence(Phase::Released, Reason::AwaitingDetach), &facts);
     assert_eq!(next, fence(Phase::Released, Reason::AwaitingReturn));
-    assert_eq!(unplanned(Some(&next), &facts), Action::PowerOn("m0".into()));
+    assert_eq!(decide(Some(&next), &facts), Action::PowerOn("m0".into()));
 }
 
 /// A fencer's memory, and the methods `m0`, `m1` and so on.
@@ -366,7 +362,7 @@ fn an_outlet_is_no_proof_while_another_is_silent_but_a_silent_bmc_does_not_matte
         ([Machine, Feeds], vec![]),
     ] {
         let read = Reader::new(&evidence).read(0, &releasing, &[Power::Off, Power::Unknown]);
-        let taints = unplanned(Some(&releasing), &read.0) == Action::Taint;
+        let taints = decide(Some(&releasing), &read.0) == Action::Taint;
         assert_eq!((taints, read.1), (doubts.is_empty(), doubts));
     }
 }
@@ -378,7 +374,7 @@ fn off_must_last_after_a_command_and_the_fence_is_not_stalled_meanwhile() {
     for (second, power) in [(5, Power::Off), (19, Power::Off)] {
         let (facts, doubts) = reader.read(second, &cutting, &[power]);
         assert_eq!(doubts, [Doubt::TooRecent]);
-        assert_eq!(unplanned(Some(&cutting), &facts), Action::Wait);
+        assert_eq!(decide(Some(&cutting), &facts), Action::Wait);
     }
     reader.read(20, &cutting, &[Power::On]);
     let (_, doubts) = reader.read(25, &cutting, &[Power::Off]);
@@ -400,7 +396,7 @@ fn a_machine_that_may_be_suspended_is_off_only_once_the_fencer_has_cut_it() {
     let releasing = saved(&cutting, &reader.read(61, &cutting, &[Power::Off]).0);
     // Another fencer can finish the release.
     let (facts, _) = Reader::new(&evidence).read(0, &releasing, &[Power::Off]);
-    assert_eq!(unplanned(Some(&releasing), &facts), Action::Taint);
+    assert_eq!(decide(Some(&releasing), &facts), Action::Taint);
 }
 
 #[test]
@@ -408,7 +404,7 @@ fn an_accepted_risk_releases_a_suspended_machine_but_never_resumes_it() {
     let mut reader = Reader::new(&[Evidence::OffOrSuspended { accepted: true }]);
     let releasing = fence(Phase::Releasing, Reason::ProvenOff);
     let (facts, _) = reader.read(0, &releasing, &[Power::Off]);
-    assert_eq!(unplanned(Some(&releasing), &facts), Action::Taint);
+    assert_eq!(decide(Some(&releasing), &facts), Action::Taint);
     let released = fence(Phase::Released, Reason::AwaitingReturn);
     let (mut facts, _) = reader.read(1, &released, &[Power::Off]);
     (facts.node.taint.ours, facts.node.has_pods) = (true, false);
@@ -422,7 +418,7 @@ fn every_feed_is_powered_on_again() {
     (facts.node.taint.ours, facts.node.has_pods) = (true, false);
     facts.policy.as_mut().unwrap().power_on = PowerOn::Always;
     let released = fence(Phase::Released, Reason::AwaitingReturn);
-    let action = unplanned(Some(&released), &facts);
+    let action = decide(Some(&released), &facts);
     assert_eq!(action, Action::PowerOn("m1".into()));
 }
 
@@ -463,7 +459,7 @@ fn a_waiting_fence_reads_every_five_seconds_and_later_every_fifteen() {
     let mut reader = Reader::new(&[Evidence::Machine]);
     let mut reads = Vec::new();
     for second in 0..100 {
-        if unplanned(Some(&pending), &reader.recall(second)) == Action::ReadPower {
+        if decide(Some(&pending), &reader.recall(second)) == Action::ReadPower {
             reader.read(second, &pending, &[Power::Unknown]);
             reads.push(second);
         }

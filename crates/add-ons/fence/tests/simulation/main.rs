@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use swimlet_fence::{
-    Action, Evidence, Fence, Memory, Phase, PowerOn, Ready, Reason, Record, decide_in,
+    Action, Evidence, Fence, Memory, Phase, PowerOn, Ready, Reason, Record, decide,
 };
 use world::{Bmc, World};
 
@@ -154,15 +154,14 @@ impl Run<'_> {
         let api = &self.world.api[node];
         let episode = (api.fence.as_ref()).map(|fence| (api.fence_uid.to_string(), fence.episode));
         let mut facts = self.world.facts(node);
-        let mut circumstances = self.world.circumstances(node);
-        circumstances.drop_repaired_symptoms(&mut facts);
+        facts.drop_repaired_symptoms();
         worker.memory.recall(seconds(now), episode, &mut facts);
         (worker.memory).recall_repair(seconds(now), api.fence.as_ref(), &mut facts);
         facts.health.runs_this_fencer = node == faults::FENCER_HOSTS[fencer];
         facts.deletion.released_for_s = now - self.phase_times[node];
-        let action = decide_in(&circumstances, api.fence.as_ref(), &facts);
+        let action = decide(api.fence.as_ref(), &facts);
         let record = match &action {
-            Action::Save(next) => circumstances.record_for(api.fence.as_ref(), next, &facts),
+            Action::Save(next) => facts.record_for(api.fence.as_ref(), next),
             _ => Record::default(),
         };
         self.check_routine_decision(worker, node, &action);
@@ -502,6 +501,7 @@ fn simulate_a_thousand(world: fn(u64) -> World) -> Coverage {
 }
 
 #[test]
+#[ignore = "a long simulation; .ci/run runs it"]
 fn a_thousand_random_schedules_keep_the_invariants() {
     let coverage = simulate_a_thousand(World::new);
     assert!(coverage.releases > 1000, "{} releases", coverage.releases);
@@ -518,9 +518,8 @@ fn a_thousand_random_schedules_keep_the_invariants() {
     let unseen = Reason::ALL
         .iter()
         .filter(|reason| !coverage.reasons.contains(reason) && !repair::REASONS.contains(reason));
-    // These need an earlier release, a changed policy or a false proof.
+    // These need a changed policy or a false proof.
     let expected = [
-        "NotMarked",
         "NoPolicy",
         "OverlappingPolicies",
         "Observing",

@@ -138,6 +138,7 @@ impl Run<'_> {
 }
 
 #[test]
+#[ignore = "a long simulation; .ci/run runs it"]
 fn a_thousand_random_schedules_with_repairs_and_deletions_keep_the_invariants() {
     let coverage = simulate_a_thousand(World::with_repairs);
     let (repairs, deletions) = (coverage.repairs, coverage.deletions);

@@ -61,14 +61,16 @@ impl World {
         // The signs of a shutdown are lost as soon as the fence has stored it.
         let is_stored = api.record.planned
             && (api.fence.as_ref()).is_some_and(|fence| fence.heartbeat == api.node.heartbeat);
-        let mut found = Circumstances::default();
-        found.shut_down = self.hosts[index].shut_down_at.is_some() && !is_stored;
-        (found.cordoned, found.being_removed) = (api.cordoned, api.being_removed);
-        found.without_workload = api.pod.is_none();
-        found.has_volumes = self.now < api.attached_until;
-        found.planned_power_off_delay = seconds(PLANNED_DELAY_S);
-        found.record = api.record.clone();
-        found
+        Circumstances {
+            shut_down: self.hosts[index].shut_down_at.is_some() && !is_stored,
+            cordoned: api.cordoned,
+            being_removed: api.being_removed,
+            without_workload: api.pod.is_none(),
+            has_volumes: self.now < api.attached_until,
+            planned_power_off_delay: seconds(PLANNED_DELAY_S),
+            record: api.record.clone(),
+            ..Circumstances::default()
+        }
     }
 
     /// During routine work, agents have left and a third pool has reached its `maxMarked`. That

@@ -439,6 +439,7 @@ impl World {
             readings: None,
             confirmed_off: api.confirmed_off,
             unfence: api.unfence,
+            circumstances: self.circumstances(index),
             health: self.health(index),
             deletion: self.deletion(index),
         }

@@ -15,7 +15,8 @@ use kube::ResourceExt;
 use kube::runtime::reflector::ObjectRef;
 use swimlet_cluster::Fault;
 use swimlet_fence::{Early, Other, Phase, Preview};
-use swimlet_policy::{NodeLivenessPolicy, resolve};
+use swimlet_policy::NodeLivenessPolicy;
+use swimlet_policy::resolve;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
@@ -244,7 +245,7 @@ impl EarlyProver<'_> {
                 });
             }
         }
-        let early = preview.decide(&observed.circumstances, facts);
+        let early = preview.decide(facts);
         if matches!(early, Early::Report(_)) {
             reservations.push(Reservation {
                 at: Instant::now(),

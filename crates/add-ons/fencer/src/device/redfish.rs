@@ -23,7 +23,6 @@ const CHASSIS_MAX: usize = 4;
 
 /// What a system must report to be the node's machine.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub enum Identity {
     /// Its `UUID`.
     Uuid(String),

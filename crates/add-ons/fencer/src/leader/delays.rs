@@ -44,7 +44,10 @@ pub(crate) async fn report_off(
     let report = async {
         let leader = find_leader(context).await?;
         let age_ms = read_at.elapsed().as_millis().try_into()?;
-        let proof = ProvenOff::new(node.uid().unwrap_or_default(), age_ms);
+        let proof = ProvenOff {
+            uid: node.uid().unwrap_or_default(),
+            age_ms,
+        };
         let request = Request::post(format!("/v1/delays/{}", node.name_any()))
             .header(http::header::CONTENT_TYPE, "application/json");
         send(

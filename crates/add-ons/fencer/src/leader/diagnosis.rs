@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use swimlet_api::v1;
 use swimlet_fence::{Host, Verdict};
+use swimlet_judge::Verdict as JudgeVerdict;
 use swimlet_protocol::MemberState;
-use swimlet_verdict::Verdict as JudgeVerdict;
 
 /// How long before the silence an agent may have left as part of a shutdown, in milliseconds.
 /// systemd gives each service that hangs 90 s, and stops the network last.

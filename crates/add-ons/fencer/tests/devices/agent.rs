@@ -2,7 +2,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use swimlet_fencer::device::{Agent, Credentials, Device, Problem, State};
+use swimlet_fencer::{AgentDevice, Credentials, Device, Problem, State};
 use swimlet_fixtures::wait::Poll;
 
 use crate::{PASSWORD, map};
@@ -19,9 +19,9 @@ done
 exit "$code"
 "#;
 
-fn agent(program: &Path, parameters: &[(&str, &str)]) -> Result<Agent, Problem> {
+fn agent(program: &Path, parameters: &[(&str, &str)]) -> Result<AgentDevice, Problem> {
     let secret = Credentials(map(&[("password", &format!("{PASSWORD}\n"))]));
-    Agent::new(
+    AgentDevice::new(
         "fence_test",
         &[program.to_owned()],
         &map(parameters),
@@ -116,7 +116,7 @@ fn unlisted_programs_and_unsafe_parameters_are_rejected() {
 
 fn accepts(program: &str, parameter: (&str, &str)) -> bool {
     let allowed = [Path::new("/nonexistent").join(program)];
-    Agent::new(
+    AgentDevice::new(
         program,
         &allowed,
         &map(&[parameter]),
@@ -161,6 +161,6 @@ fn an_agent_that_closes_a_path_instead_of_cutting_power_is_refused() {
 fn a_secret_cannot_redirect_a_target_to_another_device() {
     let allowed = [PathBuf::from("/nonexistent/fence_test")];
     let secret = Credentials(map(&[("ipaddr", "b")]));
-    let with = |parameter| Agent::new("fence_test", &allowed, &map(&[parameter]), &secret);
+    let with = |parameter| AgentDevice::new("fence_test", &allowed, &map(&[parameter]), &secret);
     assert!(with(("plug", "1")).is_ok() && with(("ip", "a")).is_err());
 }

@@ -3,7 +3,7 @@
 
 use ring::digest::{SHA256, digest};
 use serde_json::json;
-use swimlet_fencer::device::{Credentials, Device, Http, Problem, State};
+use swimlet_fencer::{Credentials, Device, HttpDevice, Problem, State};
 use swimlet_policy::Method;
 
 use crate::server::{Answer, Mock, Request, Server, recipe};
@@ -227,9 +227,9 @@ impl Setup {
         }
     }
 
-    fn try_device(&self) -> Result<Http<'_>, Problem> {
+    fn try_device(&self) -> Result<HttpDevice<'_>, Problem> {
         let http = self.method.http.as_ref().unwrap();
-        Http::new(
+        HttpDevice::new(
             http,
             &http.targets[0],
             &self.method.accept_risks,
@@ -237,7 +237,7 @@ impl Setup {
         )
     }
 
-    fn device(&self) -> Http<'_> {
+    fn device(&self) -> HttpDevice<'_> {
         self.try_device().unwrap()
     }
 

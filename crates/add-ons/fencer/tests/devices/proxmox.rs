@@ -2,7 +2,7 @@
 //! pve-manager. Its HA follows `HA/Manager.pm` and `API2/HA/Status.pm` of pve-ha-manager.
 
 use serde_json::{Value, json};
-use swimlet_fencer::device::{Credentials, Device, Proxmox, State};
+use swimlet_fencer::{Credentials, Device, Proxmox, State};
 use tokio::net::TcpListener;
 
 use crate::server::{Answer, Mock, Request, Server, recipe};

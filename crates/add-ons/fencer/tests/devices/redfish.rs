@@ -9,7 +9,7 @@ use rustls::SupportedProtocolVersion;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use serde_json::{Value, json};
-use swimlet_fencer::device::{Credentials, Device, Identity, Redfish, State};
+use swimlet_fencer::{Credentials, Device, Identity, Redfish, State};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;

@@ -10,7 +10,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
-const GUIDE: &str = include_str!("../../../../docs/operate/without-bmc.md");
+const GUIDE: &str = include_str!("../../../../../docs/operate/without-bmc.md");
 
 /// Returns the guide's method with this name.
 pub(crate) fn recipe(name: &str) -> Method {

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use rand::RngExt;
-use swimlet_podnet::Kind::{MtuBlackHole, NoDirectPath, Unreachable};
-use swimlet_podnet::Scope;
-use swimlet_podnet::analyzer::Input;
+use swimlet_podnet::{
+    AnalyzerInput, Kind::MtuBlackHole, Kind::NoDirectPath, Kind::Unreachable, Scope,
+};
 
 use crate::network::Network;
 use crate::world::{World, name, seconds};
@@ -292,9 +292,9 @@ fn a_finding_outlasts_a_leader_that_sees_no_host() {
 #[test]
 fn a_replaced_node_starts_without_findings() {
     let mut world = with_finding(0);
-    world.feed_leader(Input::NodeReplaced { node: name(2) });
+    world.feed_leader(AnalyzerInput::NodeReplaced { node: name(2) });
     assert_eq!(world.findings(), [node(Unreachable, 1)]);
-    world.feed_leader(Input::NodeReplaced { node: name(1) });
+    world.feed_leader(AnalyzerInput::NodeReplaced { node: name(1) });
     assert_eq!(world.findings(), []);
 }
 

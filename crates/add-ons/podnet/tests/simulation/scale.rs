@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use swimlet_podnet::Kind::{MtuBlackHole, Unreachable};
-use swimlet_podnet::Scope;
+use swimlet_podnet::{Kind::MtuBlackHole, Kind::Unreachable, Scope};
 
 use crate::world::{Cost, World, seconds};
 use crate::{Times, expect, node, seeds, sweep};

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
-use swimlet_podnet::analyzer::{self, Analyzer, Pod};
-use swimlet_podnet::member::{self, Input, Member, Output};
-use swimlet_podnet::{Kind, Scope};
+use swimlet_podnet::{
+    Analyzer, AnalyzerInput, AnalyzerOutput, Kind, Member, MemberConfig, MemberInput, MemberOutput,
+    Pod, Scope,
+};
 use swimlet_protocol::{MemberKey, Moment, NodeName};
 
 use crate::network::Network;
@@ -49,9 +50,9 @@ pub(crate) struct Node {
 }
 
 enum Event {
-    Member(usize, u32, Input),
+    Member(usize, u32, MemberInput),
     Wake(usize),
-    Leader(analyzer::Input),
+    Leader(AnalyzerInput),
     LeaderWake,
     Watch(Pod),
     Exit(usize, u32),
@@ -176,16 +177,16 @@ impl World {
                 }
                 Event::Wake(node) if self.nodes[node].wake == Some(self.now) => {
                     self.nodes[node].wake = None;
-                    self.feed(node, Input::Tick);
+                    self.feed(node, MemberInput::Tick);
                 }
                 Event::Leader(input) => self.feed_leader(input),
                 Event::LeaderWake if self.leader_wake == Some(self.now) => {
                     self.leader_wake = None;
-                    self.feed_leader(analyzer::Input::Tick);
+                    self.feed_leader(AnalyzerInput::Tick);
                 }
                 Event::Watch(pod) => {
                     self.pods.insert(pod.key, pod.clone());
-                    self.feed_leader(analyzer::Input::Pod(pod));
+                    self.feed_leader(AnalyzerInput::Pod(pod));
                 }
                 Event::Exit(node, life) if self.nodes[node].life == life => self.remove_pod(node),
                 _ => {}
@@ -196,7 +197,7 @@ impl World {
 
     /// Deletes a node's pod gracefully.
     pub(crate) fn stop(&mut self, node: usize) {
-        self.feed(node, Input::Stop);
+        self.feed(node, MemberInput::Stop);
         self.watch(WATCH_LAG, node, false, true);
         self.after(seconds(1), Event::Exit(node, self.nodes[node].life));
     }
@@ -226,13 +227,13 @@ impl World {
         self.remove_pod(node);
         let key = self.nodes[node].key;
         self.pods.remove(&key);
-        self.feed_leader(analyzer::Input::PodGone { key });
+        self.feed_leader(AnalyzerInput::PodGone { key });
     }
 
     pub(crate) fn thaw(&mut self, node: usize) {
         self.nodes[node].process = Process::Running;
         self.nodes[node].wake = None;
-        self.feed(node, Input::Tick);
+        self.feed(node, MemberInput::Tick);
     }
 
     /// The leader dies without closing its links, and another takes over after `gap`.
@@ -244,17 +245,17 @@ impl World {
         self.run(gap);
         self.analyzer = Analyzer::new(self.rng.random(), self.now);
         for pod in self.pods.clone().into_values() {
-            self.feed_leader(analyzer::Input::Pod(pod));
+            self.feed_leader(AnalyzerInput::Pod(pod));
         }
         for (kind, scope) in self.announced.clone() {
             if let Scope::Node(node) = scope {
-                self.feed_leader(analyzer::Input::Inherited { node, kind });
+                self.feed_leader(AnalyzerInput::Inherited { node, kind });
             }
         }
     }
 
     fn member(&mut self, key: MemberKey, address: IpAddr) -> Member {
-        let config = member::Config {
+        let config = MemberConfig {
             key,
             address,
             generation: self.now.as_micros() / 1000,
@@ -307,7 +308,7 @@ impl World {
         self.events.insert((self.now + delay, self.sequence), event);
     }
 
-    fn deliver(&mut self, delay: Duration, node: usize, input: Input) {
+    fn deliver(&mut self, delay: Duration, node: usize, input: MemberInput) {
         self.after(delay, Event::Member(node, self.nodes[node].life, input));
     }
 
@@ -337,18 +338,18 @@ impl World {
 
 /// The members' runtime.
 impl World {
-    fn feed(&mut self, index: usize, input: Input) {
+    fn feed(&mut self, index: usize, input: MemberInput) {
         let node = &mut self.nodes[index];
         if node.process != Process::Running {
             return;
         }
         let taken = match &input {
-            Input::LinkUp { peer } => node.links.insert(self.by_key[peer]),
-            Input::LinkDown { peer } => node.links.remove(&self.by_key[peer]),
-            Input::Datagram { from, .. } => node.links.contains(&self.by_key[from]),
-            Input::LeaderUp { relayed } => node.leader.replace(*relayed).is_none(),
-            Input::LeaderDatagram(_) => node.leader.is_some(),
-            Input::LeaderDown => {
+            MemberInput::LinkUp { peer } => node.links.insert(self.by_key[peer]),
+            MemberInput::LinkDown { peer } => node.links.remove(&self.by_key[peer]),
+            MemberInput::Datagram { from, .. } => node.links.contains(&self.by_key[from]),
+            MemberInput::LeaderUp { relayed } => node.leader.replace(*relayed).is_none(),
+            MemberInput::LeaderDatagram(_) => node.leader.is_some(),
+            MemberInput::LeaderDown => {
                 node.leader = None;
                 true
             }
@@ -370,31 +371,31 @@ impl World {
         }
     }
 
-    fn perform(&mut self, from: usize, output: Output) {
+    fn perform(&mut self, from: usize, output: MemberOutput) {
         let key = self.nodes[from].key;
         match output {
-            Output::Dial { peer, address } => self.dial(from, peer, address),
-            Output::Close { peer } => {
+            MemberOutput::Dial { peer, address } => self.dial(from, peer, address),
+            MemberOutput::Close { peer } => {
                 let to = self.by_key[&peer];
                 self.cost.bytes += OVERHEAD_BYTES;
                 if self.nodes[from].links.remove(&to) && self.passes(from, to) {
-                    self.deliver(LATENCY, to, Input::LinkDown { peer: key });
+                    self.deliver(LATENCY, to, MemberInput::LinkDown { peer: key });
                 }
             }
-            Output::Send { to, bytes } => {
+            MemberOutput::Send { to, bytes } => {
                 assert!(bytes.len() <= 1100);
                 let to = self.by_key[&to];
                 self.cost.bytes += bytes.len() + OVERHEAD_BYTES;
                 if self.nodes[from].links.contains(&to) && self.passes(from, to) {
-                    self.deliver(LATENCY, to, Input::Datagram { from: key, bytes });
+                    self.deliver(LATENCY, to, MemberInput::Datagram { from: key, bytes });
                 }
             }
-            Output::Echo {
+            MemberOutput::Echo {
                 address,
                 nonce,
                 full_size,
             } => self.echo(from, address, nonce, full_size),
-            Output::CheckTcp { id, address } => {
+            MemberOutput::CheckTcp { id, address } => {
                 self.cost.bytes += OVERHEAD_BYTES;
                 let to = self.reachable(from, address);
                 let to = to.filter(|to| !self.nodes[from].denies.contains(to));
@@ -403,25 +404,25 @@ impl World {
                 self.deliver(
                     delay.unwrap_or(seconds(2)),
                     from,
-                    Input::TcpChecked { id, answered },
+                    MemberInput::TcpChecked { id, answered },
                 );
             }
-            Output::ConnectLeader => self.connect_leader(from),
-            Output::CloseLeader => {
+            MemberOutput::ConnectLeader => self.connect_leader(from),
+            MemberOutput::CloseLeader => {
                 if self.passes_leader(from) {
                     self.leader_links.remove(&from);
                     self.after(
                         LATENCY,
-                        Event::Leader(analyzer::Input::LinkDown { peer: key }),
+                        Event::Leader(AnalyzerInput::LinkDown { peer: key }),
                     );
                 }
                 self.nodes[from].leader = None;
             }
-            Output::SendLeader(bytes) => {
+            MemberOutput::SendLeader(bytes) => {
                 assert!(bytes.len() <= 1100);
                 self.cost.bytes += bytes.len() + OVERHEAD_BYTES;
                 if self.passes_leader(from) {
-                    let datagram = analyzer::Input::Datagram { from: key, bytes };
+                    let datagram = AnalyzerInput::Datagram { from: key, bytes };
                     self.after(LATENCY, Event::Leader(datagram));
                 }
             }
@@ -438,17 +439,17 @@ impl World {
         let to = to.filter(|&to| self.nodes[to].process == Process::Running);
         let Some((to, delay)) = to.zip(self.connect(&[0, 300, 900], 2)) else {
             let answered = false;
-            return self.deliver(seconds(1), from, Input::DialFailed { peer, answered });
+            return self.deliver(seconds(1), from, MemberInput::DialFailed { peer, answered });
         };
         self.cost.handshakes += 1;
         self.cost.bytes += HANDSHAKE_BYTES;
         if self.nodes[to].key == peer {
             let key = self.nodes[from].key;
-            self.deliver(delay, to, Input::LinkUp { peer: key });
-            self.deliver(delay, from, Input::LinkUp { peer });
+            self.deliver(delay, to, MemberInput::LinkUp { peer: key });
+            self.deliver(delay, from, MemberInput::LinkUp { peer });
         } else {
             let answered = true;
-            self.deliver(delay, from, Input::DialFailed { peer, answered });
+            self.deliver(delay, from, MemberInput::DialFailed { peer, answered });
         }
     }
 
@@ -470,7 +471,7 @@ impl World {
             && !sender.denies.contains(&to)
             && let Some(delay) = self.connect(&[0], 1)
         {
-            self.deliver(delay, from, Input::EchoReply { nonce });
+            self.deliver(delay, from, MemberInput::EchoReply { nonce });
         }
     }
 
@@ -483,11 +484,11 @@ impl World {
                 && let Some(delay) = self.connect(&millis, 2)
             {
                 let peer = self.nodes[node].key;
-                self.after(delay, Event::Leader(analyzer::Input::LinkUp { peer }));
-                return self.deliver(delay, node, Input::LeaderUp { relayed });
+                self.after(delay, Event::Leader(AnalyzerInput::LinkUp { peer }));
+                return self.deliver(delay, node, MemberInput::LeaderUp { relayed });
             }
         }
-        self.deliver(seconds(6), node, Input::LeaderDown);
+        self.deliver(seconds(6), node, MemberInput::LeaderDown);
     }
 
     fn passes_leader(&mut self, node: usize) -> bool {
@@ -500,11 +501,11 @@ impl World {
 
 /// The leader's runtime.
 impl World {
-    pub(crate) fn feed_leader(&mut self, input: analyzer::Input) {
+    pub(crate) fn feed_leader(&mut self, input: AnalyzerInput) {
         if self.now < self.leader_from {
             return;
         }
-        if let analyzer::Input::LinkUp { peer } = &input {
+        if let AnalyzerInput::LinkUp { peer } = &input {
             self.leader_links.insert(self.by_key[peer]);
             self.cost.leader_handshakes += 1;
         }
@@ -521,27 +522,27 @@ impl World {
         }
     }
 
-    fn perform_leader(&mut self, output: analyzer::Output) {
+    fn perform_leader(&mut self, output: AnalyzerOutput) {
         match output {
-            analyzer::Output::Send { to, bytes } => {
+            AnalyzerOutput::Send { to, bytes } => {
                 assert!(bytes.len() <= 1100);
                 let node = self.by_key[&to];
                 if self.passes_leader(node) {
-                    self.deliver(LATENCY, node, Input::LeaderDatagram(bytes));
+                    self.deliver(LATENCY, node, MemberInput::LeaderDatagram(bytes));
                 }
             }
-            analyzer::Output::Close { peer } => {
+            AnalyzerOutput::Close { peer } => {
                 let node = self.by_key[&peer];
                 if self.passes_leader(node) || self.nodes[node].leader.is_none() {
-                    self.deliver(LATENCY, node, Input::LeaderDown);
+                    self.deliver(LATENCY, node, MemberInput::LeaderDown);
                 }
                 self.leader_links.remove(&node);
             }
-            analyzer::Output::Raised(finding) => {
+            AnalyzerOutput::Raised(finding) => {
                 assert!(self.announced.insert((finding.kind, finding.scope.clone())));
                 self.raised.push((finding.kind, finding.scope));
             }
-            analyzer::Output::Cleared(finding) => {
+            AnalyzerOutput::Cleared(finding) => {
                 assert!(self.announced.remove(&(finding.kind, finding.scope)));
             }
         }

@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
 
 use clap::Command;
-use swimlet_process::settings::{For, arguments};
+use swimlet_process::{SettingsFor, setting_arguments};
 use temp_dir::TempDir;
 
 use super::*;
@@ -15,21 +15,21 @@ const MINIMAL: &[&str] = &[
     "--ca-file=ca.crt",
 ];
 
-fn layers(role: For, flags: &[&str], env: &[(&str, &str)]) -> (Layers, Errors) {
+fn layers(role: SettingsFor, flags: &[&str], env: &[(&str, &str)]) -> (Layers, SettingErrors) {
     let args = std::iter::once("swimlet").chain(flags.iter().copied());
     let matches = Command::new("swimlet")
-        .args(arguments(role))
+        .args(setting_arguments(role))
         .try_get_matches_from(args)
         .unwrap();
     let env: BTreeMap<_, _> = env.iter().copied().collect();
-    let mut errors = Errors::default();
+    let mut errors = SettingErrors::default();
     let lookup = |name: &str| env.get(name).map(|text| (*text).to_owned());
     let layers = Layers::collect(role, &matches, lookup, &mut errors);
     (layers, errors)
 }
 
-fn agent(flags: &[&str], env: &[(&str, &str)]) -> Result<AgentConfig, Errors> {
-    let (layers, errors) = layers(For::Agent, flags, env);
+fn agent(flags: &[&str], env: &[(&str, &str)]) -> Result<AgentConfig, SettingErrors> {
+    let (layers, errors) = layers(SettingsFor::Agent, flags, env);
     AgentConfig::parse(&layers, errors)
 }
 

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use swimlet_transport::Credentials;
 
-use swimlet_process::settings::{Errors, Layers};
+use swimlet_process::{Layers, SettingErrors};
 
 /// The paths of the certificate chain, its key and the CA bundle.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,7 +22,7 @@ impl CertificateFiles {
     }
 
     /// Parses the three paths, and adds a missing one to `errors`.
-    pub fn parse(layers: &Layers, errors: &mut Errors) -> Option<Self> {
+    pub fn parse(layers: &Layers, errors: &mut SettingErrors) -> Option<Self> {
         let [certificate, key, authorities] =
             ["cert-file", "key-file", "ca-file"].map(|file| layers.required(file, errors));
         Some(Self {

@@ -5,14 +5,12 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use anyhow::Context;
+use swimlet_process::{Clock, random_seed};
 use swimlet_protocol::{Identity, Moment};
-use swimlet_telemetry::Clock;
-use swimlet_transport::ca::Issued;
-use swimlet_transport::{Credentials, Validity};
+use swimlet_transport::{Credentials, Issued, Validity};
 use tracing::debug;
 
 use crate::state::{replace_file, wall_clock};
-use swimlet_process::random_seed;
 
 /// How often the wall clock is compared with the expiry. A timer would not notice a clock step.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -107,7 +105,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
     use std::time::UNIX_EPOCH;
 
-    use swimlet_transport::ca::Authority;
+    use swimlet_transport::Authority;
 
     use temp_dir::TempDir;
 

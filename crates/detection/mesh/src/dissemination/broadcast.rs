@@ -2,9 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use swimlet_protocol::codec::encoded_len;
-use swimlet_protocol::frame::{NEWS_MAX, News, Update};
-use swimlet_protocol::{Frame, MemberKey, Moment};
+use swimlet_protocol::{Frame, MemberKey, Moment, NEWS_MAX, News, Update, encoded_len};
 
 use crate::constants::{
     CHANGES_AT_ONCE, JOINS_AT_ONCE, NEWS_BYTES, NEWS_QUEUE_MAX, SLICE_FRAMES, SLICE_INTERVAL,
@@ -192,7 +190,7 @@ fn pack(updates: Vec<Update>) -> Vec<News> {
 
 #[cfg(test)]
 mod tests {
-    use swimlet_protocol::codec::encode_frame;
+    use swimlet_protocol::encode_frame;
 
     use super::*;
     use crate::dissemination::queue::tests::update;

@@ -7,9 +7,7 @@
 
 use std::collections::{HashMap, VecDeque};
 
-use swimlet_protocol::MemberKey;
-use swimlet_protocol::codec::encoded_len;
-use swimlet_protocol::frame::{NEWS_MAX, News, Update};
+use swimlet_protocol::{MemberKey, NEWS_MAX, News, Update, encoded_len};
 
 use crate::constants::{GOSSIP_CONTACTS, NEWS_BYTES, NEWS_QUEUE_MAX};
 use crate::key_index::KeyHash;
@@ -220,7 +218,7 @@ fn index(first: u64, position: u64) -> usize {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use swimlet_protocol::codec::encode_frame;
+    use swimlet_protocol::encode_frame;
     use swimlet_protocol::{Frame, Generation, Incarnation, MemberState};
 
     use super::*;

@@ -1,7 +1,6 @@
 //! Receives membership updates, and chooses how each local change is spread.
 
-use swimlet_protocol::frame::{Frame, News, Update};
-use swimlet_protocol::{MemberKey, MemberState, Moment};
+use swimlet_protocol::{Frame, MemberKey, MemberState, Moment, News, Update};
 
 use super::Mesh;
 use crate::constants::NEWS_BYTES;

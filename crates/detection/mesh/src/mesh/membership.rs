@@ -9,8 +9,9 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use swimlet_protocol::frame::{Leave, Update};
-use swimlet_protocol::{Generation, Incarnation, MemberKey, MemberRecord, MemberState, Moment};
+use swimlet_protocol::{
+    Generation, Incarnation, Leave, MemberKey, MemberRecord, MemberState, Moment, Update,
+};
 
 use super::Mesh;
 use crate::api::Event;

@@ -2,8 +2,10 @@
 
 use std::net::SocketAddr;
 
-use swimlet_protocol::frame::{Ack, Finding, Probe, ProbeOutcome, ProbeReport, ProbeRequest};
-use swimlet_protocol::{Frame, MemberKey, MemberState, Moment, Role};
+use swimlet_protocol::{
+    Ack, Finding, Frame, MemberKey, MemberState, Moment, Probe, ProbeOutcome, ProbeReport,
+    ProbeRequest, Role,
+};
 
 use super::Mesh;
 use crate::api::Event;

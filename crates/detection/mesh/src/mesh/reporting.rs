@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use swimlet_protocol::frame::{Claim, Finding, SelfReport};
-use swimlet_protocol::{MemberKey, MemberState, Moment};
+use swimlet_protocol::{Claim, Finding, MemberKey, MemberState, Moment, SelfReport};
 
 use super::Mesh;
 use crate::api::Event;

@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use swimlet_protocol::frame::Update;
-use swimlet_protocol::stream::{SyncMember, SyncPart, SyncRequest};
-use swimlet_protocol::{Identity, MemberKey, MemberState, Moment, Role};
+use swimlet_protocol::{
+    Identity, MemberKey, MemberState, Moment, Role, SyncMember, SyncPart, SyncRequest, Update,
+};
 
 use super::Mesh;
 use crate::anti_entropy::{self, Response};

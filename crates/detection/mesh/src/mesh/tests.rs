@@ -3,13 +3,10 @@ use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-use swimlet_protocol::frame::{
-    Check, Claim, Finding, Leave, ProbeOutcome, ProbeReport, ProbeRequest, SelfReport, Update,
-    Verify,
-};
-use swimlet_protocol::stream::{SyncMember, SyncPart};
 use swimlet_protocol::{
-    Bounded, Frame, Generation, Incarnation, MemberKey, MemberState, Moment, Role,
+    Bounded, Check, Claim, Finding, Frame, Generation, Incarnation, Leave, MemberKey, MemberState,
+    Moment, ProbeOutcome, ProbeReport, ProbeRequest, Role, SelfReport, SyncMember, SyncPart,
+    Update, Verify,
 };
 
 use self::net::Net;

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rand::seq::SliceRandom;
-use swimlet_protocol::frame::{Finding, ProbeOutcome, ProbeReport, ProbeRequest};
-use swimlet_protocol::{Frame, MemberKey, Moment};
+use swimlet_protocol::{
+    Finding, Frame, MemberKey, Moment, ProbeOutcome, ProbeReport, ProbeRequest,
+};
 
 use super::Prober;
 use super::target::{Requester, Target};

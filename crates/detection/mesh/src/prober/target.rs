@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use swimlet_protocol::frame::{ProbeOutcome, ProbeReport};
-use swimlet_protocol::{Frame, MemberKey, Moment};
+use swimlet_protocol::{Frame, MemberKey, Moment, ProbeOutcome, ProbeReport};
 
 use crate::api::Output;
 use crate::constants::{

@@ -5,9 +5,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use swimlet_protocol::codec::encoded_len;
-use swimlet_protocol::frame::{CLAIMS_MAX, Claim, Finding, Frame, REPORTS_MAX, SelfReport};
-use swimlet_protocol::{Bounded, Generation, MemberKey, Moment};
+use swimlet_protocol::{
+    Bounded, CLAIMS_MAX, Claim, Finding, Frame, Generation, MemberKey, Moment, REPORTS_MAX,
+    SelfReport, encoded_len,
+};
 
 use crate::constants::{CLAIM_AGE_MAX, CLAIM_ORDER_SLACK, CLAIM_REPEAT_MIN, NEWS_BYTES, RELAY_MAX};
 use crate::timers::millis;
@@ -269,8 +270,8 @@ fn batches<T, const MAX: usize>(
 
 #[cfg(test)]
 mod tests {
-    use swimlet_protocol::codec::encode_frame;
-    use swimlet_protocol::frame::Check;
+    use swimlet_protocol::Check;
+    use swimlet_protocol::encode_frame;
 
     use super::*;
 

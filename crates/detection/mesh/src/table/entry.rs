@@ -3,8 +3,9 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use swimlet_protocol::stream::digest_of;
-use swimlet_protocol::{Generation, Incarnation, MemberKey, MemberRecord, MemberState, Moment};
+use swimlet_protocol::{
+    Generation, Incarnation, MemberKey, MemberRecord, MemberState, Moment, digest_of,
+};
 
 /// One entry of the member table.
 #[derive(Clone, Debug)]

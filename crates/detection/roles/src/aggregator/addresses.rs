@@ -5,9 +5,8 @@
 
 use std::net::SocketAddr;
 
-use swimlet_protocol::member::ADDRESSES_MAX;
-use swimlet_protocol::{MemberKey, MemberRecord, Moment};
-use swimlet_verdict::{Input as JudgeInput, NodeSeen};
+use swimlet_judge::{Input as JudgeInput, NodeSeen};
+use swimlet_protocol::{ADDRESSES_MAX, MemberKey, MemberRecord, Moment};
 
 use super::Aggregator;
 
@@ -21,10 +20,13 @@ impl Aggregator {
         }
     }
 
-    /// Records an agent's addresses, and reorders those of its Node.
+    /// Records an agent's process and its addresses, and reorders those of its Node.
     pub(super) fn record_addresses(&mut self, now: Moment, key: MemberKey, agent: &MemberRecord) {
         let advertised = agent.addresses.iter().map(SocketAddr::ip).collect();
-        self.advertised.insert(key, (agent.generation, advertised));
+        let old = self.advertised.insert(key, (agent.generation, advertised));
+        if old.is_none_or(|(generation, _)| generation != agent.generation) {
+            self.feed_judge(now, JudgeInput::AgentStarted(key));
+        }
         let Some(old) = self.nodes.get(&agent.name) else {
             return;
         };

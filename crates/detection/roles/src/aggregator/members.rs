@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swimlet_judge::{Input as JudgeInput, MemberChange, NodeSeen, SeenShare};
 use swimlet_mesh::Event as MeshEvent;
 use swimlet_protocol::{MemberKey, MemberRecord, MemberState, Moment, NodeName, Role};
-use swimlet_verdict::{Input as JudgeInput, MemberChange, NodeSeen, SeenShare};
 
 use super::{Aggregator, wire};
 use crate::member::Event;
@@ -208,16 +208,14 @@ impl Aggregator {
         }
     }
 
-    /// Like [`swimlet_verdict::Judge::set_leader_host`], for the holder in the election's Lease: an
-    /// aggregator's name, an underscore and a suffix.
-    pub fn set_lease_holder(&mut self, holder: &str) {
-        let name = holder.rsplit_once('_').map(|(name, _)| name);
+    /// The host of the aggregator that holds the election's Lease, if that is known.
+    pub(super) fn leader_host(&self) -> Option<NodeName> {
+        let name = self.lease_holder.rsplit_once('_').map(|(name, _)| name);
         let leader = self
             .aggregators
             .values()
             .find(|known| Some(known.record.name.as_str()) == name);
-        self.judge
-            .set_leader_host(leader.and_then(|known| known.host.clone()));
+        leader?.host.clone()
     }
 
     /// The names of the aggregators on these hosts, including those that the mesh declared down.

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use swimlet_protocol::frame::{Proof, REPORTS_MAX};
-use swimlet_protocol::{Bounded, Frame, MemberKey, Moment};
+use swimlet_protocol::{Bounded, Frame, MemberKey, Moment, Proof, REPORTS_MAX};
 
 /// How long a result waits for others to share its datagram.
 const BATCH: Duration = Duration::from_millis(250);
@@ -78,7 +77,7 @@ mod tests {
             );
         }
         let frame = relay.take(Moment::ORIGIN).unwrap();
-        assert!(swimlet_protocol::codec::encode_frame(&frame).is_ok());
+        assert!(swimlet_protocol::encode_frame(&frame).is_ok());
         assert_eq!(relay.due(), None);
     }
 }

@@ -1,10 +1,10 @@
 use std::net::IpAddr;
 
+use swimlet_judge::{
+    Agent, Config as JudgeConfig, Evidence, Heartbeats, Policy, Port, Rule, WatchHealth,
+};
 use swimlet_mesh::Event as MeshEvent;
-use swimlet_protocol::frame::VerifySubject;
-use swimlet_protocol::{ClusterId, Generation, MemberState, Role};
-use swimlet_verdict::table::{Agent, Heartbeats, Port};
-use swimlet_verdict::{Config as JudgeConfig, Evidence, Rule, WatchHealth};
+use swimlet_protocol::{ClusterId, Generation, MemberState, Role, VerifySubject};
 
 use super::*;
 
@@ -62,7 +62,7 @@ fn node(index: u8, address: u8) -> NodeSeen {
 }
 
 fn node_update(node: NodeSeen) -> Input {
-    Input::Edge(JudgeInput::Node(node))
+    Input::Client(JudgeInput::Node(node))
 }
 
 fn joined(role: Role, index: u8) -> Input {
@@ -93,6 +93,8 @@ fn decision(subject: &NodeSeen, verdict: Verdict) -> Box<Decision> {
         episode: 4,
         verdict,
         node_mark_in: None,
+        policy: None,
+        is_overdue: false,
         evidence: Evidence {
             began: START,
             stood: Duration::from_secs(4),
@@ -145,7 +147,7 @@ fn view_recipients(outputs: &[Output]) -> Vec<MemberKey> {
 fn a_failure_is_gossiped_only_after_the_node_is_marked() {
     let subject = node(2, 2);
     let written = |episode, outcome| {
-        Input::Edge(JudgeInput::Written {
+        Input::Client(JudgeInput::Written {
             node: subject.node.clone(),
             episode,
             outcome,
@@ -180,7 +182,7 @@ fn a_failure_is_gossiped_only_after_the_node_is_marked() {
     }
     let mut gone = decided();
     let deleted = JudgeInput::NodeGone(subject.node.clone());
-    step(&mut gone, START, Input::Edge(deleted));
+    step(&mut gone, START, Input::Client(deleted));
     let outputs = step(&mut gone, START, written(4, WriteOutcome::Written));
     assert_eq!(verdicts(&outputs), [], "the Node was deleted");
 }
@@ -195,7 +197,7 @@ fn a_superseded_decision_is_not_gossiped() {
         step(&mut aggregator, START, node_update(subject.clone()));
         aggregator.decide(decision(&subject, Verdict::Unreachable));
         aggregator.decide(decision(&subject, verdict));
-        let written = Input::Edge(JudgeInput::Written {
+        let written = Input::Client(JudgeInput::Written {
             node: subject.node.clone(),
             episode: 4,
             outcome: WriteOutcome::Written,
@@ -215,7 +217,7 @@ fn deleting_an_older_node_with_the_same_name_keeps_the_current_one() {
     step(
         &mut aggregator,
         START,
-        Input::Edge(JudgeInput::NodeGone(old.node)),
+        Input::Client(JudgeInput::NodeGone(old.node)),
     );
     assert!(aggregator.nodes.contains_key(&node(2, 2).node.name));
 }
@@ -246,7 +248,7 @@ fn the_sweep_list_is_resent_only_when_kubelet_ports_change() {
     assert_eq!(sweep_lists(&outputs), Vec::<Vec<KubeletPort>>::new());
     now += VIEW_EVERY * 2;
     let gone = JudgeInput::NodeGone(node(2, 2).node);
-    step(&mut aggregator, now, Input::Edge(gone));
+    step(&mut aggregator, now, Input::Client(gone));
     let outputs = advance(&mut aggregator, now, VIEW_SOON);
     assert_eq!(sweep_lists(&outputs), [vec![]]);
 }
@@ -390,12 +392,12 @@ fn a_late_input_reports_a_pause_to_the_judge_once() {
     let fresh = JudgeInput::NodeWatch(WatchHealth::Fresh);
     let wake = aggregator.next_wake();
     assert!(!aggregator.is_late(wake + PAUSED));
-    step(&mut aggregator, wake + PAUSED, Input::Edge(fresh.clone()));
+    step(&mut aggregator, wake + PAUSED, Input::Client(fresh.clone()));
     assert_eq!(aggregator.stats().pauses, 0);
     let late = aggregator.next_wake() + PAUSED + Duration::from_millis(1);
     assert!(aggregator.is_late(late));
     let before = aggregator.judge().stats().suspensions;
-    step(&mut aggregator, late, Input::Edge(fresh));
+    step(&mut aggregator, late, Input::Client(fresh));
     assert_eq!(aggregator.stats().pauses, 1);
     assert_eq!(aggregator.judge().stats().suspensions, before + 1);
     assert!(!aggregator.is_late(late), "a pause is reported once");
@@ -408,7 +410,7 @@ fn a_late_judge_counts_as_overloaded_although_its_member_is_on_time() {
         let mut aggregator = aggregator();
         for _ in 0..60 {
             let now = aggregator.next_wake() + Duration::from_millis(late);
-            aggregator.record_delay(now, Duration::ZERO);
+            aggregator.handle(now, Input::MemberDelay(Duration::ZERO));
             step(&mut aggregator, now, Input::Wake);
         }
         aggregator.timer_delay().late_ratio()
@@ -424,7 +426,7 @@ fn reported_cpu_time_does_not_count_as_a_pause() {
     let work = PAUSED * 2;
     let late = aggregator.next_wake() + work;
     assert!(aggregator.is_late(late));
-    aggregator.worked(work);
+    aggregator.handle(late, Input::Worked(work));
     assert!(!aggregator.is_late(late));
     step(&mut aggregator, late, Input::Wake);
     assert_eq!(aggregator.judge().stats().suspensions, 0);
@@ -462,12 +464,18 @@ fn a_member_snapshot_rebuilds_the_state_after_lost_events() {
 
 #[test]
 fn a_policy_reaches_the_judge_and_survives_node_updates() {
-    use swimlet_verdict::{Mode, Profile};
+    use swimlet_judge::{Mode, Profile};
 
     let (mut me, node) = (aggregator(), node(4, 4));
     let policy = Policy::new(Mode::Enforce, Profile::Cautious);
     step(&mut me, START, node_update(node.clone()));
-    me.set_policy(START, &node.node, Some(policy.clone()));
+    me.handle(
+        START,
+        Input::Client(JudgeInput::Policy {
+            node: node.node.clone(),
+            policy: Some(policy.clone()),
+        }),
+    );
     step(&mut me, START, node_update(node.clone()));
     assert_eq!(me.judge().policy(&node.node), Some(&policy));
 }
@@ -484,7 +492,7 @@ fn proofs_are_relayed_to_a_linked_aggregator_that_an_agent_remembers_as_down() {
     });
     let proof = Event::Proof {
         by: key(Role::Agent, 3),
-        proof: swimlet_protocol::frame::Proof::default(),
+        proof: swimlet_protocol::Proof::default(),
     };
     for event in [outdated, proof] {
         step(&mut aggregator, START, Input::Member(event));

@@ -2,19 +2,18 @@
 
 use std::time::Duration;
 
-use swimlet_protocol::MemberKey;
-use swimlet_protocol::frame::{self, Answer, Claim, Proof, SelfReport, Verified};
-use swimlet_verdict::{AnswerSeen, Finding, Input};
+use swimlet_judge::{AnswerSeen, Finding, Input};
+use swimlet_protocol::{Answer, Claim, MemberKey, Proof, SelfReport, Verified};
 
 pub(super) fn claim(claim: &Claim) -> Input {
     Input::Claim {
         accuser: claim.accuser,
         subject: claim.subject,
         finding: match claim.finding {
-            frame::Finding::Missed { silent_ms, .. } => Finding::Missed {
+            swimlet_protocol::Finding::Missed { silent_ms, .. } => Finding::Missed {
                 silent: millis(silent_ms),
             },
-            frame::Finding::Answered => Finding::Answered,
+            swimlet_protocol::Finding::Answered => Finding::Answered,
         },
         age: millis(claim.age_ms),
         health: claim.health,

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swimlet_mesh::{Event as MeshEvent, Input as MeshInput};
-use swimlet_protocol::frame::{Finding, PortAnswer, Proof, Verified, Verify, View};
-use swimlet_protocol::stream::{SyncPart, SyncRequest};
-use swimlet_protocol::{Frame, Identity, MemberKey, MemberRecord, MemberState, NodeName};
+use swimlet_protocol::{
+    Finding, Frame, Identity, MemberKey, MemberRecord, MemberState, NodeName, PortAnswer, Proof,
+    SyncPart, SyncRequest, Verified, Verify, View,
+};
 
 use crate::baseline::KubeletPort;
 

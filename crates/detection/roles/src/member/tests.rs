@@ -1,9 +1,10 @@
 use std::time::Duration;
 
-use swimlet_protocol::frame::{AgentAnswer, Verify, VerifySubject, View};
-use swimlet_protocol::stream::SyncRequest;
-use swimlet_protocol::{Bounded, Generation, Incarnation};
+use swimlet_protocol::{
+    AgentAnswer, Bounded, Generation, Incarnation, SyncRequest, Verify, VerifySubject, View,
+};
 
+use super::unsent::UNSENT_AGE_MAX;
 use super::*;
 
 const START: Moment = Moment::from_micros(1_000_000);

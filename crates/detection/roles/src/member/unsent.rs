@@ -8,9 +8,9 @@ use swimlet_protocol::{Frame, MemberKey, Moment};
 /// The maximum number of peers with a frame waiting for a link; it equals the dial queue of an
 /// aggregator's transport. Only the newest frame per peer is kept, because older verification
 /// requests are obsolete.
-pub const UNSENT_MAX: usize = 4_096;
+pub(crate) const UNSENT_MAX: usize = 4_096;
 /// The maximum time that a frame waits for a link; after that its round is over.
-pub const UNSENT_AGE_MAX: Duration = Duration::from_secs(2);
+pub(crate) const UNSENT_AGE_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
 pub(super) struct Unsent {

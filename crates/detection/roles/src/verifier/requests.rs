@@ -1,9 +1,9 @@
 //! Verification requests in progress: their probes, port checks and partial results.
 
-use swimlet_protocol::frame::{
-    AgentAnswer, Answer, PortAnswer, ProbeOutcome, Verify, VerifySubject,
+use swimlet_protocol::{
+    AgentAnswer, Answer, Bounded, MemberKey, Moment, PortAnswer, ProbeOutcome, Verify,
+    VerifySubject,
 };
-use swimlet_protocol::{Bounded, MemberKey, Moment};
 
 use super::{CHECKS_MAX, CheckKind, Output, PORT_TIMEOUT, Subject, Verifier, WAIT_MAX};
 use crate::baseline;

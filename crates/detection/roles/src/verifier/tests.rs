@@ -1,6 +1,6 @@
 use std::net::SocketAddr;
 
-use swimlet_protocol::frame::{AgentAnswer, VerifySubject};
+use swimlet_protocol::{AgentAnswer, VerifySubject};
 
 use super::*;
 

@@ -9,7 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use nix::libc::EINPROGRESS;
 use socket2::{Domain, Socket, Type};
-use swimlet_protocol::frame::PortAnswer;
+use swimlet_protocol::PortAnswer;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 

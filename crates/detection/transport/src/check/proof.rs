@@ -33,7 +33,6 @@ const RESPONSE_BYTES_MAX: usize = 8 * 1024;
 
 /// Why a proof check failed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ProofError {
     /// The token file is missing, unreadable or holds no token.
     #[error("cannot read a token from {}: {reason}", path.display())]

@@ -2,12 +2,10 @@
 
 use std::io::{self, ErrorKind};
 
-use swimlet_protocol::NodeName;
-use swimlet_protocol::frame::PortAnswer;
+use swimlet_protocol::{NodeName, PortAnswer};
 
 /// The result of a kubelet port check, with what is known about the responder.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Reply {
     /// How the port responded.
     pub answer: PortAnswer,

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swimlet_protocol::Bounded;
-use swimlet_protocol::revocation::{
-    HourDigest, REVOKED_HOURS_MAX, REVOKED_PER_HOUR_MAX, RevokedHour, UidHash, digest_of,
+use swimlet_protocol::{
+    Bounded, HourDigest, REVOKED_HOURS_MAX, REVOKED_PER_HOUR_MAX, RevokedHour, UidHash,
+    digest_of_revoked,
 };
 
 /// The maximum number of revocations: about 21,000 a day for three days, in under 1 MB. On overflow
@@ -58,7 +58,7 @@ impl RevocationList {
         let hours = self.hours.iter();
         let digests = hours.map(|(&hour, uids)| HourDigest {
             hour,
-            digest: digest_of(uids),
+            digest: digest_of_revoked(uids),
         });
         digests.collect()
     }
@@ -73,7 +73,7 @@ impl RevocationList {
             let uids = self.hours.get(&hour).unwrap_or(&empty);
             (hour, uids)
         });
-        ours.filter(|(hour, uids)| digests.get(hour) != Some(&digest_of(*uids)))
+        ours.filter(|(hour, uids)| digests.get(hour) != Some(&digest_of_revoked(*uids)))
             .map(|(hour, uids)| RevokedHour {
                 hour,
                 uids: Bounded::fill(&mut uids.iter().copied()),

@@ -5,9 +5,9 @@ use std::time::SystemTime;
 use swimlet_fixtures::transport::{
     FUTURE_S, Member, PAST_S, VALIDITY, agent, authority, config, dated, identity, until,
 };
-use swimlet_transport::ca::Authority;
-use swimlet_transport::enrol::{EnrolError, enrol};
-use swimlet_transport::{Config, Credentials, DialError, Enrolment, Refusal};
+use swimlet_transport::{
+    Authority, Config, Credentials, DialError, EnrolError, Enrolment, Refusal, enrol,
+};
 use tokio::sync::mpsc;
 
 /// Starts an aggregator that accepts enrolments, and returns its request queue.

@@ -7,7 +7,7 @@ use swimlet_fixtures::transport::raw::{RawMember, first_packets};
 use swimlet_fixtures::transport::{
     Member, agent, authority, config, credentials, frame, identity, linked, until,
 };
-use swimlet_protocol::codec::{WIRE_VERSION, encode_frame};
+use swimlet_protocol::{WIRE_VERSION, encode_frame};
 use swimlet_transport::{Config, Event, LinkLoss, RefusedReason};
 use tokio::net::UdpSocket;
 

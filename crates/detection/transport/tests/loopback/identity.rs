@@ -7,10 +7,9 @@ use swimlet_fixtures::transport::{
     identity, linked, request, until,
 };
 use swimlet_protocol::Identity;
-use swimlet_transport::ca::Authority;
 use swimlet_transport::{
-    Config, Credentials, CredentialsError, DialError, Event, LinkLoss, Refusal, RefusedReason,
-    StartError, Transport,
+    Authority, Config, Credentials, CredentialsError, DialError, Event, LinkLoss, Refusal,
+    RefusedReason, StartError, Transport,
 };
 use temp_dir::TempDir;
 

@@ -7,8 +7,7 @@ use std::time::Duration;
 use swimlet_fixtures::transport::{
     Member, agent, authority, config, credentials, frame, identity, linked, request, until,
 };
-use swimlet_protocol::stream::{SyncMember, SyncPart};
-use swimlet_protocol::{Bounded, Frame, Incarnation, MemberState, Role};
+use swimlet_protocol::{Bounded, Frame, Incarnation, MemberState, Role, SyncMember, SyncPart};
 use swimlet_transport::{
     Config, DialError, Event, JoinError, LinkLoss, RefusedReason, SendError, StartError, Transport,
 };
@@ -248,7 +247,7 @@ async fn a_restarted_peer_is_noticed_by_its_stateless_reset() {
 }
 
 /// Retries until the port is free, because a task releases the old socket asynchronously.
-async fn start_on(config: Config, authority: &swimlet_transport::ca::Authority) -> Member {
+async fn start_on(config: Config, authority: &swimlet_transport::Authority) -> Member {
     loop {
         let credentials = credentials(authority, &config.identity, &[authority]);
         match Transport::start(config.clone(), credentials).await {

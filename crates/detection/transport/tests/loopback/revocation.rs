@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use swimlet_fixtures::transport::{Member, VALIDITY, agent, authority, config, identity, until};
 use swimlet_protocol::Identity;
-use swimlet_transport::ca::{Authority, Subject};
-use swimlet_transport::{Config, Credentials, DialError, Event, LinkLoss, Refusal, RefusedReason};
+use swimlet_transport::{
+    Authority, Config, Credentials, DialError, Event, LinkLoss, Refusal, RefusedReason, Subject,
+};
 
 /// Starts a member that fetches revocations frequently, with `node_uid` in its certificate.
 async fn member(authority: &Authority, identity: &Identity, node_uid: Option<&str>) -> Member {

@@ -3,11 +3,9 @@
 use super::*;
 
 fn drained(fence: &Fence, facts: &Facts) -> Action {
-    let circumstances = Circumstances {
-        has_drain_condition: true,
-        ..Circumstances::default()
-    };
-    decide_in(&circumstances, Some(fence), facts)
+    let mut facts = facts.clone();
+    facts.circumstances.has_drain_condition = true;
+    decide(Some(fence), &facts)
 }
 
 #[test]
@@ -25,7 +23,7 @@ fn a_machine_that_is_proven_off_is_released() {
 #[test]
 fn no_power_is_switched_and_no_node_is_deleted() {
     let is_blocked = |phase, reason, facts: &Facts, otherwise| {
-        assert_eq!(unplanned(Some(&fence(phase, reason)), facts), otherwise);
+        assert_eq!(decide(Some(&fence(phase, reason)), facts), otherwise);
         let blocked = Action::Save(fence(phase, Reason::Maintenance));
         assert_eq!(drained(&fence(phase, reason), facts), blocked);
     };

@@ -64,7 +64,7 @@ fn each_guard_alone_keeps_the_power_of_a_running_host_on() {
     let mut facts = hung(Power::On);
     repaired_peer(&mut facts, 600, true);
     let cut = Action::PowerOff("m0".to_owned());
-    assert_eq!(unplanned(Some(&cutting), &facts), cut);
+    assert_eq!(decide(Some(&cutting), &facts), cut);
     let guards: [(Change, Reason); 13] = [
         (|facts| facts.health.symptoms.clear(), Reason::Recovered),
         (|facts| facts.node.boot_id.push('2'), Reason::Recovered),
@@ -134,7 +134,7 @@ fn a_node_that_answers_is_not_released_even_if_reported_off() {
     assert_eq!(saved(&cut, &silent).reason, Reason::NoProof);
     silent.confirmed_off = Some((1, silent.now));
     let releasing = saved(&cut, &silent);
-    assert_eq!(unplanned(Some(&releasing), &silent), Action::Taint);
+    assert_eq!(decide(Some(&releasing), &silent), Action::Taint);
     silent.node.heartbeat.push('2');
     assert_eq!(saved(&releasing, &silent).phase, Phase::Aborted);
 }
@@ -169,7 +169,7 @@ fn an_unfenced_repair_begins_again_only_with_a_new_onset() {
     let mut facts = hung(Power::On);
     facts.unfence = Some(1);
     let ended = saved(&repairing(Phase::Pending), &facts);
-    assert_eq!(unplanned(Some(&ended), &facts), Action::Idle);
+    assert_eq!(decide(Some(&ended), &facts), Action::Idle);
     facts.health.symptoms[0].onset.push('2');
     assert!(saved(&ended, &facts).is_repairing());
 }
@@ -181,7 +181,7 @@ fn unfence_covers_a_symptom_that_began_during_the_repair() {
         facts.health.symptoms[0].onset.push('2');
         facts.unfence = Some(1);
         let ended = saved(&repairing(phase), &facts);
-        assert_eq!(unplanned(Some(&ended), &facts), Action::Idle, "{phase:?}");
+        assert_eq!(decide(Some(&ended), &facts), Action::Idle, "{phase:?}");
     }
 }
 
@@ -192,7 +192,7 @@ fn observe_mode_reports_the_power_cut_of_a_repair() {
     let next = saved(&repairing(Phase::Pending), &facts);
     assert_eq!(next.phase, Phase::Pending);
     assert_eq!(next.reason, Reason::WouldPowerOff);
-    assert_eq!(unplanned(Some(&next), &facts), Action::Wait);
+    assert_eq!(decide(Some(&next), &facts), Action::Wait);
 }
 
 #[test]
@@ -204,7 +204,7 @@ fn a_repair_whose_power_on_has_no_effect_stalls() {
     released.reason = Reason::AwaitingReturn;
     let waiting = saved(&released, &facts);
     let power_on = Action::PowerOn("m0".to_owned());
-    assert_eq!(unplanned(Some(&waiting), &facts), power_on);
+    assert_eq!(decide(Some(&waiting), &facts), power_on);
     assert!(waiting.reason.is_stalled_after(Duration::from_mins(15)));
 }
 
@@ -232,7 +232,7 @@ fn an_unfenced_repair_stays_ended_while_the_leader_does_not_answer() {
     ended.reason = Reason::Unfenced;
     let mut facts = hung(Power::On);
     (facts.node.ready, facts.leader) = (Ready::Marked, None);
-    assert_eq!(unplanned(Some(&ended), &facts), Action::Wait);
+    assert_eq!(decide(Some(&ended), &facts), Action::Wait);
     facts.leader = super::facts(&[]).leader;
     assert_eq!(saved(&ended, &facts).reason, Reason::NotConfirmed);
 }
@@ -252,7 +252,7 @@ fn a_node_that_may_return_or_shares_its_fault_is_not_deleted() {
         ready: false,
         fence: None,
     }];
-    assert_eq!(unplanned(Some(&released), &facts), Action::ReserveDeletion);
+    assert_eq!(decide(Some(&released), &facts), Action::ReserveDeletion);
     let reason = |facts: &Facts| saved(&released, facts).reason;
     assert_eq!(reason(&due(Power::On)), Reason::AwaitingReturn);
     let mut renewed = due(Power::Off);
@@ -282,7 +282,7 @@ fn a_deletion_that_does_not_finish_stalls_and_is_retried_rarely() {
                 of_this_node: true,
             }),
         };
-        unplanned(Some(&released), &facts)
+        decide(Some(&released), &facts)
     };
     let stalls = Action::Save(fence(Phase::Released, Reason::NotDeleted));
     assert_eq!(reserved(29, false), Action::DeleteNode);
@@ -299,7 +299,7 @@ fn silence_during_a_cut_does_not_use_up_the_repair_of_a_dead_kubelet() {
     silent.repair.as_mut().unwrap().silent_time = Some(facts.now);
     for (condition, repaired) in [("KernelDeadlock=True", 1), ("Ready=Unknown", 0)] {
         facts.health.symptoms[0].condition = condition.to_owned();
-        let record = Circumstances::default().record_for(Some(&stored), &silent, &facts);
+        let record = facts.record_for(Some(&stored), &silent);
         assert_eq!(record.repaired_onsets.len(), repaired, "{condition}");
     }
 }

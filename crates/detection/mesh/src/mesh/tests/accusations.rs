@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use swimlet_protocol::frame::{Claim, Finding, Update};
-use swimlet_protocol::{Bounded, Frame, Incarnation, MemberKey, MemberState, Role};
+use swimlet_protocol::{
+    Bounded, Claim, Finding, Frame, Incarnation, MemberKey, MemberState, Role, Update,
+};
 
 use super::SECOND;
 use super::net::Net;

@@ -1,8 +1,9 @@
 //! Records forged by a compromised member: members that do not exist, and newer generations of real
 //! ones.
 
-use swimlet_protocol::frame::Update;
-use swimlet_protocol::{Bounded, Frame, Generation, Incarnation, MemberRecord, MemberState, Role};
+use swimlet_protocol::{
+    Bounded, Frame, Generation, Incarnation, MemberRecord, MemberState, Role, Update,
+};
 
 use super::net::{Net, address};
 use super::scenarios::{accusers, false_positives};

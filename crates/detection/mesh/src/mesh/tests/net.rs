@@ -11,11 +11,9 @@ use std::time::Duration;
 
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
-use swimlet_protocol::codec::{decode_frame, encode_frame};
-use swimlet_protocol::frame::{Claim, ProbeOutcome};
 use swimlet_protocol::{
-    Bounded, ClusterId, Frame, Generation, Identity, MemberKey, MemberRecord, MemberState, Moment,
-    Role, Zone,
+    Bounded, Claim, ClusterId, Frame, Generation, Identity, MemberKey, MemberRecord, MemberState,
+    Moment, ProbeOutcome, Role, Zone, decode_frame, encode_frame,
 };
 
 use crate::{Commons, Config, Event, Input, Mesh, Output, Roster, Stats};
@@ -575,7 +573,7 @@ impl Net {
                 swimlet_protocol::Incarnation(0),
             );
             let to = self.key(other);
-            let request = swimlet_protocol::stream::SyncRequest {
+            let request = swimlet_protocol::SyncRequest {
                 record: Arc::new(record),
                 incarnation,
                 digest: 0,

@@ -6,8 +6,7 @@ use std::time::Duration;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
-use swimlet_protocol::frame::Finding;
-use swimlet_protocol::{Generation, MemberKey, MemberState, Moment, Role};
+use swimlet_protocol::{Finding, Generation, MemberKey, MemberState, Moment, Role};
 
 use super::net::{Net, address};
 use super::{SECOND, observer_count};

@@ -1,7 +1,6 @@
 //! Bounds on links, probes and handshakes in steady state.
 
-use swimlet_protocol::Generation;
-use swimlet_protocol::frame::{Check, SelfReport};
+use swimlet_protocol::{Check, Generation, SelfReport};
 
 use super::SECOND;
 use super::net::Net;
