@@ -21,6 +21,7 @@ fn the_reference_page_describes_the_types() {
         generator.subschema_for::<v1::load::Load>(),
         generator.subschema_for::<v1::reverts::Reverts>(),
         generator.subschema_for::<v1::endpoints::Endpoints>(),
+        generator.subschema_for::<v1::workloads::Workloads>(),
         generator.subschema_for::<v1::delays::Delays>(),
         generator.subschema_for::<v1::history::History>(),
     ];

@@ -6,6 +6,7 @@
 //!
 //! Apart from certificate expiry and the history, times are ages in milliseconds, because clocks in a cluster may differ.
 
+pub mod account;
 pub mod backstop;
 pub mod connections;
 pub mod delays;
@@ -16,6 +17,7 @@ pub mod live;
 pub mod load;
 pub mod network;
 pub mod reverts;
+pub mod workloads;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -75,14 +77,14 @@ pub struct Status {
     pub mesh: Mesh,
     /// Its decisions to mark a node since it started.
     pub writes: Writes,
-    /// Transient outages: nodes that stopped responding and recovered within 40 s.
+    /// Brief outages: nodes that stopped responding and recovered within 40 s.
     pub silences: SilencesSeen,
     /// The cluster's heartbeat configuration.
     pub regime: RegimeStatus,
-    /// Heartbeat requests; node counts cover unmarked nodes with an agent. Null in older versions.
-    pub heartbeat_requests: Option<HeartbeatRequests>,
-    /// The agents' proof checks; null in older versions.
-    pub proof: Option<ProofOfLife>,
+    /// Heartbeat requests; node counts cover unmarked nodes with an agent.
+    pub heartbeat_requests: HeartbeatRequests,
+    /// The agents' proof checks.
+    pub proof: ProofOfLife,
     /// When its certificate expires, as Unix time in seconds.
     pub certificate_expires: u64,
     /// Total lifetime of its certificate, in seconds.
@@ -102,6 +104,8 @@ pub struct Policy {
     pub name: String,
     /// observe or enforce.
     pub mode: String,
+    /// Its `nodeMarkDelaySeconds`; null if it sets none.
+    pub node_mark_delay_s: Option<u64>,
     /// How many nodes it selects.
     pub nodes: usize,
     /// How many of them another policy selects too.
@@ -179,11 +183,10 @@ pub struct Mesh {
     pub paths: u64,
     /// Kubelet ports of all Nodes.
     pub ports: u64,
-    /// Kubelets reached in the last 25 minutes; null in older versions.
-    pub kubelets: Option<Kubelets>,
-    /// The UDP receive buffer that the kernel granted to this aggregator; null if its version does
-    /// not report it.
-    pub receive_buffer_bytes: Option<u64>,
+    /// Kubelets reached in the last 25 minutes.
+    pub kubelets: Kubelets,
+    /// The UDP receive buffer that the kernel granted to this aggregator.
+    pub receive_buffer_bytes: u64,
 }
 
 /// Which Nodes' kubelets this aggregator reached in the last 25 minutes.
@@ -218,7 +221,7 @@ pub struct Writes {
     pub pods_marked: u64,
 }
 
-/// Transient outages: nodes that stopped responding and recovered within 40 s.
+/// Brief outages: nodes that stopped responding and recovered within 40 s.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -385,13 +388,15 @@ pub struct Standing {
     pub heard_ms_ago: Option<u64>,
     /// The verdict in words.
     pub summary: String,
-    /// The latest heartbeat request to its kubelet; null in older versions.
+    /// The latest heartbeat request to its kubelet.
     pub heartbeat_request: Option<HeartbeatRequest>,
-    /// What remains of the node mark delay; null unless only the node's pods are marked, or would be
+    /// What remains of the node mark delay; null unless only the node's replicas are marked, or would be
     /// in observe mode.
     pub node_mark_in_ms: Option<u64>,
     /// Whether the node counts towards `proof.keep_lease` of the status.
     pub keep_lease: bool,
+    /// What is wrong with the node, what has been done, and what comes next; null if nothing is wrong.
+    pub account: Option<account::Account>,
 }
 
 /// `/v1/nodes/NAME`: everything an aggregator knows about one Node.
@@ -427,7 +432,7 @@ pub struct NodeReport {
     pub heartbeat_ms_ago: Option<u64>,
     /// The agent's last report about its own node.
     pub own_word: Option<OwnWord>,
-    /// The agent's proof check; null in older versions.
+    /// The agent's proof check.
     pub proof: Option<ProofCheck>,
     /// Lifecycle conditions, holds and labels that matter.
     pub marks: Vec<String>,

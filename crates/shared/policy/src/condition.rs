@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 /// One aspect of an object's state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Condition {
     /// The aspect, in CamelCase.
     #[serde(rename = "type")]

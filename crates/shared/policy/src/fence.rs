@@ -30,7 +30,6 @@ use crate::{Condition, RepairStatus};
     )
 )]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct NodeFenceSpec {
     /// The Node's UID. A Node that is created again under the same name gets a new NodeFence.
     #[serde(rename = "nodeUID")]
@@ -61,7 +60,6 @@ impl NodeFenceSpec {
 
 /// An operator's confirmation that a machine is off.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct Confirmation {
     /// The status.episode that it applies to.
     pub episode: i64,
@@ -72,7 +70,6 @@ pub struct Confirmation {
 
 /// An operator's command to end a fence.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct Unfence {
     /// The status.episode that it applies to.
     pub episode: i64,
@@ -82,7 +79,6 @@ pub struct Unfence {
 /// can continue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct NodeFenceStatus {
     /// Pending, Admitted, PoweringOff, Releasing, Released, Returning, Completed or Aborted.
     pub phase: Phase,

@@ -14,7 +14,6 @@ use crate::{Http, Limit, Mode, NodeDeletion, OBJECT_NAME, Proxmox, UUID, Unhealt
 /// When and how the nodes of a pool are fenced.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Fencing {
     /// Observe only reports what the fencer would do. Enforce cuts power and releases pods.
     #[serde(default)]
@@ -140,7 +139,6 @@ pub enum PowerOn {
         "message": "the name operator is reserved for an operator's confirmation",
     },
 ]))]
-#[non_exhaustive]
 pub struct Method {
     /// The method's name in status and Events.
     #[schemars(length(max = 63), pattern(OBJECT_NAME))]
@@ -180,7 +178,6 @@ pub struct Method {
 
 /// A case in which a method's Off is not proof.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub enum Risk {
     /// The device reports a suspended or hibernated machine as off.
     Suspended,
@@ -194,7 +191,6 @@ pub enum Risk {
 
 /// The kind of a fencing method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub enum MethodType {
     /// A BMC's Redfish API.
     Redfish,
@@ -212,7 +208,6 @@ pub enum MethodType {
 /// The BMCs of a pool.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Redfish {
     /// A Secret in swimlet's namespace with the keys username, password and ca.crt. The BMC's
     /// certificate is always verified against ca.crt.
@@ -229,7 +224,6 @@ pub struct Redfish {
 /// The BMC of one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct RedfishTarget {
     /// The Node's name.
     #[schemars(length(max = 253), pattern(OBJECT_NAME))]
@@ -258,7 +252,6 @@ pub struct RedfishTarget {
 /// A fence agent and its devices.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct FenceAgent {
     /// The program, such as fence_ipmilan. It must be in the fencer's image and on its allow-list.
     #[schemars(length(max = 63), pattern(r"^fence_[a-z0-9_]+$"))]
@@ -282,7 +275,6 @@ pub struct FenceAgent {
 /// The fence agent's parameters for one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct AgentTarget {
     /// The Node's name.
     #[schemars(length(max = 253), pattern(OBJECT_NAME))]
@@ -304,7 +296,6 @@ pub struct AgentTarget {
 /// A further device of a target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct AgentDevice {
     /// The parameters that identify the device and its outlets. They override the target's.
     #[schemars(extend("minProperties" = 1, "maxProperties" = 32))]
@@ -318,7 +309,6 @@ pub struct AgentDevice {
 /// The health of a pool's fence devices, which the fencer checks while their nodes are Ready.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct FencingStatus {
     /// The metadata.generation that was checked.
     pub observed_generation: i64,
@@ -361,7 +351,6 @@ impl FencingStatus {
 
 /// A fence device that failed its check.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct DeviceProblem {
     /// The Node's name.
     pub node: String,
@@ -376,7 +365,6 @@ pub struct DeviceProblem {
 
 /// A limit of what a method proves.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct MethodWarning {
     /// The method's name.
     pub method: String,

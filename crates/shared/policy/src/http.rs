@@ -17,7 +17,6 @@ const FIELD: &str = "^/";
     "rule": "self.authentication == 'None' || has(self.secretName)",
     "message": "authentication needs a secretName",
 }]))]
-#[non_exhaustive]
 pub struct Http {
     /// A Secret in swimlet's namespace with the keys that the authentication needs, and ca.crt for
     /// https. A Secret with ca.crt is never used for http.
@@ -51,7 +50,6 @@ pub struct Http {
 
 /// How requests are authenticated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub enum HttpAuthentication {
     /// Not at all.
     #[default]
@@ -67,7 +65,6 @@ pub enum HttpAuthentication {
 /// The request that reads the power state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct HttpStatus {
     /// The path and query after the target's URL. Put credentials into the Secret.
     #[serde(default)]
@@ -92,7 +89,6 @@ pub struct HttpStatus {
 
 /// A value that a device must report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct HttpSetting {
     /// The path and query of a GET request, after the target's URL.
     #[serde(default)]
@@ -108,7 +104,6 @@ pub struct HttpSetting {
 
 /// A request that switches the power.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct HttpCommand {
     /// GET, POST, PUT or PATCH.
     #[serde(default)]
@@ -141,7 +136,6 @@ pub enum HttpMethod {
 /// The device of one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct HttpTarget {
     /// The Node's name.
     #[schemars(length(max = 253), pattern(OBJECT_NAME))]

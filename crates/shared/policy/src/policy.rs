@@ -39,7 +39,6 @@ use crate::{Condition, Fencing, FencingStatus, LabelSelector, Limit};
     "rule": "self.mode == 'Enforce' || !has(self.fencing) || self.fencing.mode == 'Observe'",
     "message": "fencing.mode Enforce needs mode Enforce, because swimlet changes no node that it only observes",
 }]))]
-#[non_exhaustive]
 pub struct NodeLivenessPolicySpec {
     /// The nodes of the pool; {} selects all nodes. A node that several policies select gets the
     /// most cautious settings and is never fenced. A kubelet can change its own labels, except for
@@ -48,11 +47,11 @@ pub struct NodeLivenessPolicySpec {
     /// Observe only reports failed nodes. Enforce marks them Ready=Unknown. Replaces the
     /// aggregators' mode for this pool.
     pub mode: Mode,
-    /// How long a node must be unreachable before it is marked: Fast (1 s), Default (4 s) or
-    /// Cautious (15 s). If unset, the aggregators' profile applies.
+    /// How long a node must be unreachable before anything is marked: Fast (1 s), Default (1 s, or 4 s
+    /// without a node mark delay) or Cautious (15 s). If unset, the aggregators' profile applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub profile: Option<Profile>,
-    /// How long after a failure began the Node is marked Ready=Unknown. Its pods are marked NotReady
+    /// How long after a failure began the Node is marked Ready=Unknown. Its replicas are marked NotReady
     /// without this delay. If unset, the aggregators' node-mark-delay applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<i32>", range(min = 0, max = 300))]
@@ -86,7 +85,7 @@ pub enum Mode {
 pub enum Profile {
     /// A failure threshold of 1 s.
     Fast,
-    /// A failure threshold of 4 s.
+    /// A failure threshold of 1 s for replicas, and 4 s for the Node.
     Default,
     /// A failure threshold of 15 s.
     Cautious,
@@ -95,7 +94,6 @@ pub enum Profile {
 /// The state of the pool. The fencer writes `fencing`, and the leading aggregator the rest.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct NodeLivenessPolicyStatus {
     /// The metadata.generation that the node counts describe.
     #[serde(default, skip_serializing_if = "Option::is_none")]

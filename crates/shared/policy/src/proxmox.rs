@@ -8,7 +8,6 @@ use crate::{OBJECT_NAME, UUID};
 /// A Proxmox VE cluster or single host, and its virtual machines.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Proxmox {
     /// A Secret in swimlet's namespace with the keys tokenID (USER@REALM!NAME), tokenSecret and
     /// ca.crt. The hosts' certificates are always verified against ca.crt.
@@ -33,7 +32,6 @@ pub struct Proxmox {
 /// The virtual machine of one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct ProxmoxTarget {
     /// The Node's name.
     #[schemars(length(max = 253), pattern(OBJECT_NAME))]

@@ -26,7 +26,6 @@ const DURATION_MIN: Duration = Duration::from_secs(60);
         "message": "duration must be at least 60s",
     },
 ]))]
-#[non_exhaustive]
 pub struct UnhealthyCondition {
     /// The condition's type, such as Ready or KernelDeadlock.
     #[serde(rename = "type")]
@@ -70,7 +69,6 @@ impl std::fmt::Display for UnhealthyCondition {
 /// The repair of a node whose host answered.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct RepairStatus {
     /// The unhealthy condition that the node matched first, as TYPE=STATUS.
     pub condition: String,
@@ -82,7 +80,6 @@ pub struct RepairStatus {
 
 /// The deletion of a Node. The fencer records it first, so that the pool's rate limit holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct NodeDeletion {
     /// The Node's name.
     pub node: String,

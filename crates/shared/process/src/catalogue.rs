@@ -105,12 +105,14 @@ const QUEUES: &[&str] = &[
     "revocations",
     "unplaced_pods",
 ];
-/// Those of `swimlet_cluster::connection::client::CODES`.
+/// Those of `swimlet_cluster::STATUS_CODES`.
 const API_CODES: &[&str] = &[
     "200", "201", "401", "403", "404", "409", "410", "422", "429", "500", "502", "503", "504",
     "none", "other",
 ];
-const PROBLEM_STATES: &[&str] = &[
+const CAUSES: &[&str] = &["silent", "hang", "shutdown", "kubelet", "api", "unknown"];
+/// The values of the label `state` of [`PROBLEMS`].
+pub const PROBLEM_STATES: &[&str] = &[
     "observe",
     "pause",
     "hold",
@@ -147,6 +149,7 @@ macro_rules! catalogue {
 catalogue! {
     BUILD_INFO = All Gauge "swimlet_build_info" { "version": OPEN, "role": &["agent", "aggregator", "fencer", "connection-cleaner"] } "Always 1. The labels give the version and role of this process.";
     START_TIME = All Gauge "swimlet_start_time_seconds" {} "Start time of this process, as Unix time in seconds.";
+    HTTP_REFUSED = All Counter "swimlet_http_refused_total" { "reason": &["too_many_connections", "head_too_large", "timeout", "malformed"] } "Connections to the TCP port that were closed for exceeding a limit, or for not being HTTP. Fencers and connection cleaners count theirs too.";
     MEMBERS = All Gauge "swimlet_mesh_members" { "state": &["alive", "suspect", "down", "left"] } "Other mesh members known to this member, by state.";
     LOCAL_HEALTH = All Gauge "swimlet_mesh_local_health" {} "Lifeguard local health score, from 0 (healthy) to 8. Above 4, this member's failure reports are ignored.";
     DELAY = All Gauge "swimlet_mesh_delay_seconds" {} "Longest recent delay of this member's timers, in seconds, up to 1. From 0.02 on, it waits longer for answers and slows down work that can wait.";
@@ -167,25 +170,28 @@ catalogue! {
     NODES = Aggregators Gauge "swimlet_nodes" { "verdict": STANDINGS } "Nodes by verdict. Use the leader's values; those of other aggregators lag.";
     PROBLEMS = Aggregators Gauge "swimlet_node_problems" { "state": PROBLEM_STATES } "Nodes that need attention, named or not. Standby aggregators report 0.";
     PROBLEM_START = Aggregators Gauge "swimlet_node_problem_start_time_seconds" { "affected_node": OPEN, "verdict": STANDINGS, "state": PROBLEM_STATES } "When a node's problem began, as Unix time in seconds. The leader names the 25 oldest for each verdict and state.";
+    NODES_DOWN = Aggregators Gauge "swimlet_nodes_down" { "planned": &["true", "false"] } "Nodes that are down, named or not. `planned`: the node was cordoned before it failed, has a hold or is being removed. Standby aggregators report 0.";
+    DOWN_SINCE = Aggregators Gauge "swimlet_node_down_start_time_seconds" { "affected_node": OPEN, "verdict": STANDINGS, "cause": CAUSES, "marked": &["no", "replicas", "node"], "planned": &["true", "false"], "alone": &["true", "false"] } "When a node that is down failed, as Unix time in seconds. `alone` is `false` if two others failed within 5 minutes of it. `marked` is `no` in observe mode, until Kubernetes marks the Node. The leader names the 25 oldest for each combination of the other labels.";
     NODE_FINDINGS = Aggregators Gauge "swimlet_node_findings" { "affected_node": OPEN, "finding": &["pods_pending", "not_reverted", "unreported", "taken_back", "brief_mark"] } "Always 1. The leader names up to 25 nodes for each finding.";
     MODE_NODES = Aggregators Gauge "swimlet_mode_nodes" { "mode": &["enforce", "observe"] } "Nodes by the mode that applies to them.";
     PAUSED = Aggregators Gauge "swimlet_paused" {} "1 while the pause annotation suppresses all marks.";
-    BRIEF_MARKS = Aggregators Counter "swimlet_brief_marks_total" {} "Marks of nodes that were back within a minute, without a reboot.";
-    DECISIONS = Aggregators Counter "swimlet_decisions_total" { "verdict": VERDICTS } "Decisions about nodes, by verdict, except those to mark only pods.";
-    WRITES = Aggregators Counter "swimlet_condition_writes_total" { "outcome": &["written", "would_write", "pods_only", "would_mark_pods", "aged", "superseded", "conflict", "gone", "failed"] } "Decisions to mark a node or only its pods, by outcome.";
+    BRIEF_MARKS = Aggregators Counter "swimlet_brief_marks_total" {} "Marks of nodes that were back within a minute of their failure, without a reboot.";
+    DECISIONS = Aggregators Counter "swimlet_decisions_total" { "verdict": VERDICTS } "Decisions about nodes, by verdict, except those to mark only replicas.";
+    WRITES = Aggregators Counter "swimlet_condition_writes_total" { "outcome": &["written", "would_write", "pods_only", "would_mark_pods", "aged", "superseded", "conflict", "gone", "failed"] } "Decisions to mark a node or only its replicas, by outcome.";
     WRITE_TIME = Aggregators Histogram "swimlet_write_seconds" {} "Seconds from a decision until the Node has Ready=Unknown.";
     PODS_MARKED = Aggregators Counter "swimlet_pods_marked_total" {} "Pods on failed nodes that swimlet set to NotReady.";
+    PODS_RESTORED = Aggregators Counter "swimlet_pods_restored_total" {} "Replicas that swimlet set Ready again after a brief outage.";
     ENDPOINTS_MARKED = Aggregators Counter "swimlet_endpoints_marked_total" {} "Endpoints on failed control-plane nodes that swimlet set to not ready, because no controller manager did.";
     PODS_PENDING = Aggregators Gauge "swimlet_pods_pending_nodes" {} "Failed nodes that are Ready=Unknown and still have Ready pods. Standby aggregators report 0.";
     MARK_NOT_REVERTED = Aggregators Gauge "swimlet_mark_not_reverted_nodes" {} "Nodes that have been alive for a minute and are still marked. Standby aggregators report 0.";
     ETCD_ROLLED_BACK = Aggregators Gauge "swimlet_etcd_rolled_back" {} "1 while etcd's revision is lower than one that this aggregator saw earlier.";
-    MARK_DELAYED = Aggregators Gauge "swimlet_mark_delayed_nodes" {} "Failed nodes of which only the pods are marked, or would be in observe mode. Standby aggregators report 0.";
+    MARK_DELAYED = Aggregators Gauge "swimlet_mark_delayed_nodes" {} "Failed nodes of which only the replicas are marked, or would be in observe mode. Standby aggregators report 0.";
     BRAKE = Aggregators Gauge "swimlet_brake_engaged" { "brake": &["minority", "share", "graded", "covered-by-none"] } "1 while the circuit breaker is tripped and restricts which nodes can be marked. `share`: a pool has reached its `maxMarked`. `covered-by-none` only warns that most agents shut down.";
     SHARED_CAUSE = Aggregators Gauge "swimlet_shared_cause_nodes" {} "Nodes that lack proof of life from a shared cause, marked or not; 0 without one.";
     NOTICES = Aggregators Counter "swimlet_notices_total" { "kind": NOTICES_OF_THE_JUDGE } "Notable events that the leader logged, by kind.";
-    HEALED = Aggregators Counter "swimlet_healed_silences_total" { "profile": &["fast", "default", "cautious"] } "Transient outages of up to 40 s that reached the profile's minimum silence: potential false positives with that profile.";
+    HEALED = Aggregators Counter "swimlet_healed_silences_total" { "profile": &["fast", "default", "cautious"] } "Brief outages of up to 40 s that reached the profile's failure threshold: potential false positives with that profile. Only the leader counts them.";
     UNREPORTED = Aggregators Gauge "swimlet_nodes_unreported" {} "Nodes whose Ready condition is not Unknown and has not been updated for 22.5 minutes.";
-    DETECTION = Aggregators Histogram "swimlet_detection_seconds" { "verdict": WRITTEN } "Seconds from the first evidence of a failure, such as an unanswered probe, to the decision.";
+    DETECTION = Aggregators Histogram "swimlet_detection_seconds" { "verdict": WRITTEN } "Seconds from the first evidence of a failure, such as an unanswered probe, to its first mark, as in the history.";
     REGIME = Aggregators Gauge "swimlet_regime" { "regime": &["standard", "relaxed", "external"] } "1 for the detected heartbeat configuration (regime) of the cluster. All are 0 until it is known.";
     BACKSTOP = Aggregators Gauge "swimlet_backstop" { "backstop": &["kubernetes", "nothing", "unknown"] } "1 for what detects a failed node that swimlet does not mark. `nothing`: the controller managers leave detection to swimlet (KEP-6371).";
     LEASE_KUBELETS = Aggregators Gauge "swimlet_lease_sampled_kubelets" { "lease": &["default", "slow", "off"] } "Sampled kubelets by the stage of their Lease.";

@@ -1,15 +1,9 @@
 //! The machine's monotonic clock, as the pure cores want it.
 
-#[cfg(feature = "test-hooks")]
-mod tempo;
-
 use std::time::Duration;
 
 use swimlet_protocol::Moment;
 use tokio::time::Instant;
-
-#[cfg(feature = "test-hooks")]
-pub use tempo::Tempo;
 
 /// A monotonic clock whose origin is its creation.
 ///
@@ -18,9 +12,6 @@ pub use tempo::Tempo;
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     origin: Instant,
-    /// The slowed clock that this one follows, and its reading at the origin.
-    #[cfg(feature = "test-hooks")]
-    slowed: Option<(&'static Tempo, Duration)>,
 }
 
 impl Clock {
@@ -29,39 +20,19 @@ impl Clock {
     pub fn start() -> Self {
         Self {
             origin: Instant::now(),
-            #[cfg(feature = "test-hooks")]
-            slowed: None,
         }
     }
 
     /// The time since the origin.
     #[must_use]
     pub fn now(&self) -> Moment {
-        #[cfg(feature = "test-hooks")]
-        if let Some((tempo, origin)) = self.slowed {
-            return Moment::ORIGIN + tempo.elapsed().saturating_sub(origin);
-        }
         Moment::ORIGIN + self.origin.elapsed()
     }
 
-    /// When a timer for `moment` is to fire. On a slowed clock it may fire early, and must
-    /// then be set again.
+    /// When a timer for `moment` is to fire.
     #[must_use]
     pub fn instant(&self, moment: Moment) -> Instant {
-        let since = moment.since(Moment::ORIGIN);
-        #[cfg(feature = "test-hooks")]
-        if let Some((tempo, origin)) = self.slowed {
-            return tempo.instant(origin + since);
-        }
-        self.origin + since
-    }
-
-    /// Completes when that time has passed by this clock.
-    pub async fn sleep(self, time: Duration) {
-        let until = self.now() + time;
-        while self.now() < until {
-            tokio::time::sleep_until(self.instant(until)).await;
-        }
+        self.origin + moment.since(Moment::ORIGIN)
     }
 }
 

@@ -3,6 +3,8 @@
 use std::str::FromStr;
 
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::filter_fn;
+use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
 
 /// The output format of log lines.
@@ -40,9 +42,17 @@ pub fn start(format: Format, level: &Level) -> Result<(), TryInitError> {
     let builder = tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(&level.0))
         .with_writer(std::io::stderr);
+    // This module of kube logs a whole response that it cannot parse, such as a Secret or a
+    // TokenReview. Its callers get the error anyway.
+    let safe = filter_fn(|line| line.target() != "kube_client::client");
     match format {
-        Format::Text => builder.with_ansi(false).finish().try_init(),
-        Format::Json => builder.json().flatten_event(true).finish().try_init(),
+        Format::Text => builder.with_ansi(false).finish().with(safe).try_init(),
+        Format::Json => builder
+            .json()
+            .flatten_event(true)
+            .finish()
+            .with(safe)
+            .try_init(),
     }
 }
 
@@ -63,34 +73,10 @@ impl FromStr for Level {
 
     fn from_str(text: &str) -> Result<Self, LogSettingError> {
         match EnvFilter::try_new(text) {
-            Ok(_) if !text.is_empty() => Ok(Self(with_current_targets(text))),
+            Ok(_) if !text.is_empty() => Ok(Self(text.to_owned())),
             _ => Err(LogSettingError::Level(text.to_owned())),
         }
     }
-}
-
-/// Translates the targets of version 0.1, whose modules are now crates, so that its filters still work.
-fn with_current_targets(filter: &str) -> String {
-    const MOVED: [(&str, &[&str]); 6] = [
-        ("swimlet::agent", &["swimlet_agent"]),
-        ("swimlet::aggregator", &["swimlet_aggregator"]),
-        ("swimlet::member", &["swimlet_member"]),
-        ("swimlet::process", &["swimlet_process::supervisor"]),
-        ("swimlet::enrol::agent", &["swimlet_agent::enrol"]),
-        (
-            "swimlet::enrol",
-            &["swimlet_agent::enrol", "swimlet_aggregator::enrol"],
-        ),
-    ];
-    let translate = |directive: &str| {
-        let moved = MOVED.iter().find_map(|(old, new)| {
-            let rest = directive.strip_prefix(old)?;
-            Some(new.iter().map(|new| format!("{new}{rest}")).collect())
-        });
-        moved.unwrap_or_else(|| vec![directive.to_owned()])
-    };
-    let directives: Vec<String> = filter.split(',').flat_map(translate).collect();
-    directives.join(",")
 }
 
 #[cfg(test)]
@@ -109,14 +95,5 @@ mod tests {
         );
         assert!("info,swimlet_mesh=debug".parse::<Level>().is_ok());
         assert!("loud=very=much".parse::<Level>().is_err());
-    }
-
-    #[test]
-    fn filters_with_the_targets_of_the_first_release_still_apply() {
-        let old: Level = "warn,swimlet::member::log=debug,swimlet::enrol=trace"
-            .parse()
-            .unwrap();
-        let new = "warn,swimlet_member::log=debug,swimlet_agent::enrol=trace,swimlet_aggregator::enrol=trace";
-        assert_eq!(old.0, new);
     }
 }

@@ -3,6 +3,7 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use crate::server::serve;
 use anyhow::bail;
 use axum::Router;
 use axum::routing::get_service;
@@ -103,22 +104,9 @@ pub async fn serve_admin(listener: TcpListener, router: Router, stop: Cancellati
             let probes = Router::new()
                 .route("/livez", get_service(router.clone()))
                 .route("/readyz", get_service(router.clone()));
-            serve(loopback, probes, &stop).await;
+            match serve(loopback, probes).await {}
         }
     };
-    tokio::join!(serve(listener, router.clone(), &stop), for_kubelet);
-}
-
-async fn serve(listener: TcpListener, router: Router, stop: &CancellationToken) {
-    let stopped = stop.clone();
-    let served = swimlet_telemetry::admin::serve(listener, router, async move {
-        stopped.cancelled().await;
-    });
-    tokio::select! {
-        result = served => if let Err(error) = result {
-            error!(%error, "the HTTP server for health checks and metrics failed");
-        },
-        // A scraper that keeps its connection must not hold up the end.
-        () = stop.cancelled() => {}
-    }
+    let both = async { tokio::join!(serve(listener, router.clone()), for_kubelet) };
+    stop.run_until_cancelled(both).await;
 }

@@ -8,7 +8,6 @@ use super::RegimeStatus;
 
 /// What detects a failed node that swimlet does not mark.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Backstop {
     /// The node lifecycle controller, after this grace period.
     Kubernetes(Duration),
@@ -23,7 +22,6 @@ pub enum Backstop {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
-#[non_exhaustive]
 pub struct LivenessSource {
     /// Whether the setting `liveness-source` declares it to be external.
     pub declared_external: bool,

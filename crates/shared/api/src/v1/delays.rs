@@ -5,11 +5,10 @@ use serde::{Deserialize, Serialize};
 /// The most nodes that [`Delays`] lists.
 pub const NODES_MAX: usize = 1_000;
 
-/// `/v1/delays`: the unreachable nodes whose pods are marked, and whose Node waits.
+/// `/v1/delays`: the unreachable nodes whose replicas are marked, and whose Node waits.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Delays {
     /// Whether this aggregator is the leader. A standby lists no node.
     pub leads: bool,
@@ -19,18 +18,9 @@ pub struct Delays {
 
 /// The body of `POST /v1/delays/NAME`: the fencer has proof that the node's machine is off.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ProvenOff {
     /// The Node's UID.
     pub uid: String,
     /// How long ago the power reading began.
     pub age_ms: u64,
-}
-
-impl ProvenOff {
-    /// Creates the report about the Node with this UID.
-    #[must_use]
-    pub const fn new(uid: String, age_ms: u64) -> Self {
-        Self { uid, age_ms }
-    }
 }

@@ -17,7 +17,6 @@ pub const FAILURE_MS: u64 = 50_000;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
-#[non_exhaustive]
 pub struct History {
     /// The end of the record, as Unix time.
     pub until_ms: u64,
@@ -29,11 +28,10 @@ pub struct History {
     pub error: Option<String>,
 }
 
-/// An outage in which swimlet marked a node or would have, or Kubernetes marked it.
+/// An outage in which swimlet marked a node or its replicas, would have or suppressed that, or Kubernetes marked it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Incident {
     /// The Node's name.
     pub node: String,
@@ -47,16 +45,31 @@ pub struct Incident {
     pub began_ms: u64,
     /// swimlet's verdict, if it had one.
     pub verdict: String,
+    /// The rule that led to it, or that suppressed the mark.
+    pub rule: String,
+    /// `silent` (the host fell silent without notice), `hang`, `shutdown`, `kubelet` or `api`; empty if not known.
+    pub cause: String,
+    /// Whether the node was cordoned, in maintenance or being removed when it began.
+    pub planned: bool,
     /// False if swimlet only would have marked.
     pub enforced: bool,
-    /// When swimlet marked the pods.
+    /// When swimlet first marked pods. Before `node_marked_ms`, it marks only replicas.
     pub marked_ms: Option<u64>,
+    /// When the first pod was NotReady by swimlet's patch; null if it patched none.
+    pub pods_left_ms: Option<u64>,
+    /// When swimlet had restored the replicas; null if it restored none.
+    pub pods_restored_ms: Option<u64>,
     /// When swimlet marked the Node.
     pub node_marked_ms: Option<u64>,
     /// When Kubernetes marked the Node.
     pub kubernetes_ms: Option<u64>,
     /// When the node returned or was deleted, if that was seen.
     pub away_ms: Option<u64>,
+    /// How long no leader is known to have watched, while Kubernetes might have marked the Node. It is no gain.
+    pub unwatched_ms: u64,
+    /// How it ended: `returned` with the same boot ID, `rebooted`, `deleted` or `unknown`.
+    #[cfg_attr(test, schemars(with = "String"))]
+    pub ending: Ending,
     /// Whether the leader still follows it.
     pub open: bool,
     /// `live`, `failure`, `brief` or `unknown`.
@@ -67,7 +80,6 @@ pub struct Incident {
 /// What an incident turned out to be.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum Outcome {
     /// The kubelet sent heartbeats while peers could not reach the node, or ran and reverted the
     /// mark at once: a false positive.
@@ -82,11 +94,26 @@ pub enum Outcome {
     Unknown,
 }
 
+/// How an incident ended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Ending {
+    /// The node came back with the same boot ID.
+    Returned,
+    /// It came back with another.
+    Rebooted,
+    /// Its Node was deleted.
+    Deleted,
+    /// It has not ended, or its end was not seen.
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
 /// The sums of a period.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Totals {
     /// The start, as Unix time.
     pub from_ms: u64,
@@ -102,13 +129,13 @@ pub struct Totals {
     pub unknown: u64,
     /// Failures that swimlet marked.
     pub detected: u64,
-    /// Its lead over Kubernetes in those.
+    /// The lead of its first mark over Kubernetes in those.
     pub gained_ms: u64,
     /// The part of that lead which is estimated.
     pub estimated_ms: u64,
     /// The longest brief outage with a mark of the Node.
     pub longest_brief_ms: u64,
-    /// The highest failure threshold that any transient outage reached.
+    /// The highest failure threshold that any brief outage reached.
     pub threshold_reached_ms: u64,
 }
 
@@ -126,6 +153,30 @@ impl History {
         parsed.map_err(|why| {
             format!("it is damaged or from a newer release ({why:.200}); delete it to start again")
         })
+    }
+}
+
+impl Incident {
+    /// Returns the cause in words. A silent host shows only at its return whether it had crashed.
+    #[must_use]
+    pub fn describe_cause(&self) -> &str {
+        match (self.cause.as_str(), self.ending) {
+            ("silent" | "shutdown", Ending::Rebooted) if self.planned => "planned reboot",
+            ("shutdown", Ending::Rebooted) => "reboot",
+            ("silent", Ending::Rebooted) => "crash",
+            ("silent", Ending::Returned) => "pause or network",
+            (cause, _) => describe_cause(cause),
+        }
+    }
+}
+
+pub(super) fn describe_cause(cause: &str) -> &str {
+    match cause {
+        "silent" => "silent host",
+        "kubelet" => "kubelet down",
+        "api" => "API cut off",
+        "" => "not known",
+        _ => cause,
     }
 }
 
@@ -165,7 +216,8 @@ impl Totals {
             let estimate = incident.away_ms.unwrap_or(FAILURE_MS).min(FAILURE_MS);
             let without_swimlet = incident.kubernetes_ms.unwrap_or(estimate);
             one.detected = 1;
-            one.gained_ms = without_swimlet.saturating_sub(marked);
+            one.gained_ms =
+                without_swimlet.saturating_sub(marked.saturating_add(incident.unwatched_ms));
             if incident.kubernetes_ms.is_none() {
                 one.estimated_ms = one.gained_ms;
             }

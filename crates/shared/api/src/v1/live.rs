@@ -1,17 +1,22 @@
 //! `/v1/live`: the cluster as the status page shows it, whole at first, then what has changed.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
+use super::account::Account;
 use super::{EdgeStatus, Writes};
 
 /// The whole response of `/v1/live`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Update {
     /// The nodes and the cluster-wide state. In JSON, its fields are at the top level.
     #[serde(flatten)]
     pub live: Live,
+    /// The account of each of those `nodes` that is not up. `None` from a leader that has not read the record of
+    /// incidents yet, and so does not know which nodes are down.
+    pub accounts: Option<BTreeMap<String, Account>>,
     /// The names of those `nodes` whose verdict does not say yet that they are down, although
     /// witnesses get no packet from their host and their kubelet has not refuted that.
     pub silent: Vec<String>,
@@ -23,7 +28,6 @@ pub struct Update {
 /// The latest failed attempt to mark a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct FailedMark {
     /// The node's name.
     pub node: String,
@@ -48,7 +52,7 @@ pub struct Live {
     pub nodes: Vec<Cell>,
     /// Deleted Nodes.
     pub gone: Vec<String>,
-    /// The last episodes, the latest first; `None` if nothing changed in them.
+    /// The open incidents and those of the last minutes, the latest first; `None` if nothing changed in them.
     pub episodes: Option<Vec<Episode>>,
 }
 
@@ -77,7 +81,7 @@ pub struct Head {
     pub brakes: Vec<String>,
     /// How many nodes lack proof of life from a shared cause; null unless there is one.
     pub shared_cause: Option<u64>,
-    /// How many failed nodes have only their pods marked, or would in observe mode.
+    /// How many failed nodes have only their replicas marked, or would in observe mode.
     pub pods_only: u64,
     /// The state of its Kubernetes client.
     pub edge: EdgeStatus,
@@ -113,7 +117,7 @@ pub struct Cell(
     pub u64,
 );
 
-/// Something that was decided, about one node or about many within a minute.
+/// An incident, or equal ones that began within a minute.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -122,15 +126,17 @@ pub struct Episode {
     pub verdict: String,
     /// The rule that led to the verdict.
     pub rule: String,
-    /// The outcome, if the decision was to mark the node.
+    /// The cause in words, as `swimlet history` has it.
+    pub cause: String,
+    /// What was marked and restored, in words.
     pub outcome: Option<String>,
-    /// The age of the first decision.
+    /// When the first began.
     pub first_ms_ago: u64,
-    /// The age of the last decision.
+    /// When the last began.
     pub last_ms_ago: u64,
     /// How many nodes it concerns.
     pub nodes: usize,
-    /// How many of them have a newer decision.
+    /// How many of them are back or deleted.
     pub ended: usize,
     /// When it had ended for all of them.
     pub ended_ms_ago: Option<u64>,

@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Load {
     /// The share of the last 30 s in which it ran over 20 ms late.
     pub late_ratio: f64,

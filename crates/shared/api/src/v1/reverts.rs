@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Reverts {
     /// Whether etcd's revision is lower than one that this aggregator saw earlier.
     pub etcd_rolled_back: bool,

@@ -6,7 +6,7 @@ use kube::CustomResourceExt;
 use serde_json::Value;
 use swimlet_policy::{NodeFence, NodeLivenessPolicy};
 
-const HEADER: &str = "# Generated from crates/policy. Do not edit.\n";
+const HEADER: &str = "# Generated from crates/shared/policy. Do not edit.\n";
 
 /// Joins the lines that doc comments wrap, so that `kubectl explain` can wrap them itself.
 fn unwrap_descriptions(value: &mut Value) {
@@ -24,7 +24,7 @@ fn unwrap_descriptions(value: &mut Value) {
 
 #[test]
 fn the_committed_definitions_are_current() {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../daemonset/crds");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../daemonset/crds");
     for crd in [NodeLivenessPolicy::crd(), NodeFence::crd()] {
         let path = directory.join(format!("{}.yaml", crd.spec.names.plural));
         let mut crd = serde_json::to_value(crd).unwrap();

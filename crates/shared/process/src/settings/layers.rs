@@ -239,6 +239,8 @@ fn parse_file(shown: &str, text: &str, settings: &[&Setting], errors: &mut Error
     let parsed: BTreeMap<String, Value> = match serde_saphyr::from_str(text) {
         Ok(parsed) => parsed,
         Err(error) => {
+            // The lines around the error may hold a credential, if this is the wrong file.
+            let error = error.without_snippet();
             errors.add(format!(
                 "file {shown} is not a YAML mapping of settings: {error}"
             ));

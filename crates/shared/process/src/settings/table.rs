@@ -238,14 +238,14 @@ pub(super) const SETTINGS: &[Setting] = &[
         role: For::Aggregator,
         value: "PROFILE",
         default: Some("default"),
-        help: "How long a node must be unreachable before it is marked: default (4 s), fast (1 s), cautious (15 s)",
+        help: "How long a node must be unreachable before anything is marked: default (1 s; 4 s without a node mark delay), fast (always 1 s), cautious (15 s)",
     },
     Setting {
         key: "node-mark-delay",
         role: For::Aggregator,
         value: "DURATION",
-        default: Some("0s"),
-        help: "How long after a failure began the Node is marked, such as 40s; at most 5m. Its pods are marked without this delay",
+        default: Some("40s"),
+        help: "How long after a failure began the Node and all its pods are marked; at most 5m. Its replicas do not wait for that. With less than 40s, a brief outage can evict pods",
     },
     Setting {
         key: "wait-for-node-selectors",
@@ -260,8 +260,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         key: "heartbeat-requests",
         role: For::Aggregator,
         value: "WHEN",
-        default: Some("auto"),
-        help: "When to ask a suspected node's kubelet for a heartbeat, by patching its agent pod: auto (in enforce mode), always, never",
+        default: Some("always"),
+        help: "When to ask a suspected node's kubelet for a heartbeat, by patching its agent pod: always, auto (only in enforce mode), never",
     },
     Setting {
         key: "node-requests",
@@ -282,7 +282,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         role: For::Aggregator,
         value: "BOOL",
         default: Some("true"),
-        help: "Set the pods that swimlet marked back to Ready if their host returns within 40s without a reboot",
+        help: "Set the replicas that swimlet marked back to Ready if their host returns before its Node is marked",
     },
     Setting {
         key: "kubeconfig",
@@ -530,7 +530,7 @@ mod tests {
 
     #[test]
     fn the_reference_page_has_every_setting() {
-        let page = include_str!("../../../../docs/reference/configuration.md");
+        let page = include_str!("../../../../../docs/reference/configuration.md");
         for setting in SETTINGS.iter().chain(of_probe()).chain(of_cleaner()) {
             let row = format!("| `{}` | `{}` |", setting.key, setting.value);
             // Two roles may have a setting of one name, each with its own meaning.
