@@ -5,27 +5,31 @@ mod kubelet;
 mod node_route;
 mod peers;
 mod proof;
+pub(crate) mod silence;
+mod unanswered;
+pub(crate) mod view;
 
 use std::time::Duration;
 
 use swimlet_protocol::Moment;
 
-pub(crate) use self::expiry::{Expiry, ExpiryEvidence};
-pub(crate) use self::kubelet::{Kubelet, PodEcho, PodRequest, Silent};
+pub(crate) use self::expiry::Expiry;
+pub(crate) use self::kubelet::{Kubelet, PodEcho, PodRequest};
 pub(crate) use self::peers::{Peers, Reachability};
 pub(crate) use self::proof::MissingProof;
+pub(crate) use self::unanswered::{NodeRequest, StallSigns, Unanswered};
 use crate::constants::{CAME_BACK_WITHIN, IN_TREE_GRACE};
-use crate::input::SeenShare;
-use crate::mode::Mode;
-use crate::node::ReadyStatus;
-use crate::state::{Node, WriteState};
-use crate::suspicion::{Extent, Suspicion};
-use crate::switches::Switches;
+use crate::evidence::state::{Node, WriteState};
+use crate::evidence::suspicion::{Extent, Suspicion};
+use crate::facts::view::View;
+use crate::interface::input::SeenShare;
+use crate::interface::mode::Mode;
+use crate::interface::node::ReadyStatus;
+use crate::interface::verdict::Verdict;
+use crate::rules::switches::Switches;
 use crate::time::Happened;
-use crate::verdict::Verdict;
-use crate::view::View;
 
-/// What is true of one node now. It has no clock, so rules can measure only a [`crate::silence::Silence`].
+/// What is true of one node now. It has no clock, so rules can measure only a [`crate::facts::silence::Silence`].
 #[derive(Clone, Debug)]
 pub(crate) struct Facts {
     /// The rules that a test has turned off.

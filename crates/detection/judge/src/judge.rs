@@ -1,22 +1,27 @@
 //! The judge's state machine.
 //!
-//! [`reports`] records what mesh members report, and [`updates`] what the API server reports. [`tick`]
+//! [`door`] takes each input. [`reports`] records what mesh members report, and [`updates`] what the API server reports. [`tick`]
 //! runs the periodic work in order. [`evaluate`] applies the rules to one node, [`gate`] says what its
 //! mark must wait for, and [`decide`] emits or withdraws the decision. [`pod_mark`] follows a mark of
-//! pods whose Node must wait, and [`proven_off`] ends that wait.
+//! replicas whose Node must wait, and [`proven_off`] ends that wait. [`pod_orders`] says whether a node's
+//! pods are to be marked or restored.
 
+mod account;
+mod api_hosts;
 mod decide;
+mod door;
 mod evaluate;
 mod explain;
 mod gate;
 mod pause;
 mod pod_mark;
+mod pod_orders;
 mod policy;
 mod proofs;
 mod proven_off;
 mod reports;
 mod routes;
-pub(crate) mod signs;
+mod scheduler;
 mod tick;
 mod updates;
 
@@ -25,37 +30,37 @@ use std::time::Duration;
 
 use swimlet_protocol::{Delay, Moment, NodeName};
 
-use crate::api::Api;
-use crate::api_hosts::ApiHosts;
-use crate::breakers::Breakers;
-use crate::config::Config;
-use crate::constants::{MANY_CASES, UNREPORTED_AFTER};
-use crate::echo_health::EchoHealth;
-use crate::input::{Input, SeenShare};
-use crate::leadership::Leadership;
-use crate::leases::LeaseReads;
-use crate::mode::Mode;
-use crate::node_requester::NodeRequester;
-use crate::orphans::Orphans;
-use crate::outbox::Outbox;
-use crate::output::{Brakes, Notice, Output};
-use crate::refutations::Refutations;
-use crate::request::{RequestStats, RequestStatus};
-use crate::requester::Requester;
-use crate::reverts::Reverts;
-use crate::rounds::Rounds;
-use crate::scheduler::Scheduler;
-use crate::self_checks::ProofStatus;
-use crate::silences::Silences;
-use crate::standing::{Standing, Stats};
-use crate::state::Node;
-use crate::switches::Switches;
-use crate::takeover::Takeover;
-use crate::verdict::Verdict;
-use crate::view::View;
-use crate::wait::Wait;
-use crate::waiting_pods::WaitingPods;
-use crate::world::{Aggregator, Census, World};
+use crate::asking::leases::LeaseReads;
+use crate::asking::node_requester::NodeRequester;
+use crate::asking::requester::Requester;
+use crate::asking::rounds::Rounds;
+use crate::asking::takeover::Takeover;
+use crate::constants::UNREPORTED_AFTER;
+use crate::evidence::api::Api;
+use crate::evidence::breakers::Breakers;
+use crate::evidence::echo_health::EchoHealth;
+use crate::evidence::leadership::Leadership;
+use crate::evidence::orphans::Orphans;
+use crate::evidence::refutations::Refutations;
+use crate::evidence::reverts::Reverts;
+use crate::evidence::self_checks::ProofStatus;
+use crate::evidence::state::Node;
+use crate::evidence::world::{Aggregator, Census, World};
+use crate::facts::view::View;
+use crate::interface::config::Config;
+use crate::interface::input::SeenShare;
+use crate::interface::node::NodeSeen;
+use crate::interface::outbox::Outbox;
+use crate::interface::output::{Brakes, Notice, Output};
+use crate::interface::request::{RequestStats, RequestStatus};
+use crate::interface::silences::Silences;
+use crate::interface::standing::{Standing, Stats};
+use crate::interface::verdict::Verdict;
+use crate::interface::waiting_pods::WaitingPods;
+use crate::judge::api_hosts::ApiHosts;
+use crate::judge::scheduler::Scheduler;
+use crate::rules::switches::Switches;
+use crate::rules::waits::{self, Wait};
 
 /// The state machine that turns evidence about nodes into decisions; see the crate documentation.
 ///
@@ -67,7 +72,7 @@ use crate::world::{Aggregator, Census, World};
 /// use std::time::Duration;
 ///
 /// use swimlet_protocol::{MemberKey, Moment};
-/// use swimlet_verdict::{Config, Input, Judge, NodeRef, NodeSeen, Output, Verdict};
+/// use swimlet_judge::{Config, Input, Judge, NodeRef, NodeSeen, Output, Verdict};
 ///
 /// let (aggregator, agent) = (MemberKey(1), MemberKey(2));
 /// let node = NodeRef { name: "worker-1".parse()?, uid: "uid-1".into() };
@@ -104,8 +109,6 @@ use crate::world::{Aggregator, Census, World};
 pub struct Judge {
     config: Config,
     switches: Switches,
-    /// See [`Self::observe_without_requests`].
-    mode_without_requests: Option<Mode>,
     now: Moment,
 
     // What is known.
@@ -152,7 +155,6 @@ impl Judge {
         Self {
             config,
             switches: Switches::default(),
-            mode_without_requests: None,
             now,
             world,
             census: Census::default(),
@@ -198,63 +200,6 @@ impl Judge {
         self.scheduler.last_tick()
     }
 
-    /// Names the host of the aggregator that holds the election's Lease, or `None` if it is unknown. A
-    /// follower then checks its quorum only while that host is silent.
-    pub fn set_leader_host(&mut self, host: Option<NodeName>) {
-        self.leadership.set_holder_host(host);
-    }
-
-    /// Says whether heartbeat requests are waiting to be sent. The judge then asks further suspects only
-    /// as fast as the API server accepts them.
-    pub const fn set_request_backlog(&mut self, has_backlog: bool) {
-        self.requester.set_backlog(has_backlog);
-    }
-
-    /// Sets the controller manager's `--node-monitor-grace-period`; `None` if it is unknown. A marked node
-    /// counts towards its shared cause for that long, and the last resort waits it out.
-    pub const fn set_in_tree_grace(&mut self, grace: Option<Duration>) {
-        self.api.set_in_tree_grace(grace);
-    }
-
-    /// Declares that nodes in observe mode get no heartbeat requests. They are then reported as early
-    /// as enforce mode could mark them with requests. `default` is the mode of nodes without a policy.
-    pub const fn observe_without_requests(&mut self, default: Mode) {
-        self.mode_without_requests = Some(default);
-    }
-
-    /// Handles one input. `now` must not go backwards; if it does, the latest time seen is used.
-    pub fn handle(&mut self, now: Moment, input: Input) {
-        let missed = match input {
-            Input::Suspended { missed } => Some(missed),
-            _ => None,
-        };
-        self.step(now, missed, |judge| judge.dispatch(input));
-    }
-
-    /// Advances the time, applies a change, and ticks if that is due. `missed` is the length of a
-    /// process pause that the caller reported.
-    fn step(&mut self, now: Moment, missed: Option<Duration>, apply: impl FnOnce(&mut Self)) {
-        let before = self.now;
-        self.now = self.now.max(now);
-        if let Some(missed) = self.scheduler.detect_pause(before, self.now, missed) {
-            self.resume(missed);
-        }
-        self.scheduler.yield_to_inputs(before, self.now);
-        apply(self);
-        if self.now >= self.scheduler.next_tick() {
-            self.tick();
-        }
-    }
-
-    /// Reports the CPU time that this process spent on the last call and its outputs.
-    ///
-    /// The judge has no clock, so its own work would otherwise look like a pause: evaluating
-    /// thousands of dead nodes on a slow machine would invalidate the evidence against all of them,
-    /// every time. Do not include time in which the process did not run.
-    pub fn worked(&mut self, took: Duration) {
-        self.scheduler.record_work(self.now, took);
-    }
-
     /// Returns the next output, if any. Drain the outputs after each [`Self::handle`].
     pub fn poll(&mut self) -> Option<Output> {
         self.outbox.pop()
@@ -270,6 +215,12 @@ impl Judge {
     #[must_use]
     pub fn standing(&self, node: &NodeName) -> Option<Standing> {
         Some(self.standing_of(self.world.nodes.get(node)?))
+    }
+
+    /// Returns the Node of this name, as the watch showed it last.
+    #[must_use]
+    pub fn node(&self, name: &NodeName) -> Option<&NodeSeen> {
+        Some(&self.world.nodes.get(name)?.seen)
     }
 
     /// Returns the current verdict and status of every node, ordered by name.
@@ -339,19 +290,6 @@ impl Judge {
         self.census.seen
     }
 
-    /// Records that this process runs `late`. For a while, the judge then verifies fewer cases in a second,
-    /// evaluates them less often, and begins fewer API calls at once.
-    pub fn record_delay(&mut self, now: Moment, late: Duration) {
-        self.delay.record(now, late);
-    }
-
-    /// Whether more than 16 cases are open.
-    #[must_use]
-    #[deprecated(note = "the aggregator no longer uses it")]
-    pub const fn has_many_cases(&self) -> bool {
-        self.census.open > MANY_CASES
-    }
-
     /// Returns a snapshot of the judge's counters and gauges.
     #[must_use]
     pub fn stats(&self) -> Stats {
@@ -372,7 +310,9 @@ impl Judge {
     #[must_use]
     pub fn applicable_wait(&self, node: &NodeName, usual: Wait) -> Wait {
         let node = self.world.nodes.get(node);
-        node.map_or(usual, |node| self.view().applicable_wait(node, usual))
+        node.map_or(usual, |node| {
+            waits::applicable(self.view().stall_signs(node), usual)
+        })
     }
 
     /// Returns the state of the latest heartbeat request through a node's pod. A pod that does not run
@@ -382,7 +322,7 @@ impl Judge {
         let Some(known) = self.world.nodes.get(node) else {
             return RequestStatus::NoPod;
         };
-        let counts = self.view().kubelet_is_silent(known, Wait::Witness);
+        let counts = self.view().unanswered(known).is_silent_by(Wait::Witness);
         if known.requests.is_askable() && !known.requests.is_bound() {
             return RequestStatus::NoPod;
         }
@@ -412,89 +352,17 @@ impl Judge {
         self.breakers.shared_cause()
     }
 
-    /// Returns a control-plane node that has fallen silent since the last call, so that the caller can
-    /// leave its API server. A node is returned when it is suspected, and when two hosts confirm that.
-    pub const fn take_silent_api_host(&mut self) -> Option<NodeName> {
-        self.api_hosts.take_report()
-    }
-
     /// Returns statistics of transient outages.
     #[must_use]
     pub const fn silences(&self) -> &Silences {
         &self.silences
     }
 
-    fn dispatch(&mut self, input: Input) {
-        match input {
-            Input::Node(seen) => self.on_node(seen),
-            Input::NodeGone(node) => self.on_node_deleted(&node),
-            Input::NodesListed => self.on_nodes_listed(),
-            Input::NodeWatch(health) => self.on_watch_health(health),
-            Input::Claim {
-                accuser,
-                subject,
-                finding,
-                age,
-                health,
-            } => self.on_claim(accuser, subject, finding, age, health),
-            Input::Report {
-                node,
-                age,
-                kubelet_healthz,
-                kubelet_port,
-                api,
-            } => self.on_self_checks(node, age, kubelet_healthz, kubelet_port, api),
-            Input::Proof {
-                node,
-                passed,
-                failing,
-            } => self.on_proof(node, passed, failing),
-            Input::LeasesSuffice(suffice) => self.on_leases_suffice(suffice),
-            Input::Heard { node, age } => {
-                self.on_heard(node, age);
-                self.request_proof(node);
-            }
-            Input::Member {
-                key,
-                change,
-                aggregator,
-                host,
-                heard_age,
-            } => self.on_member(key, change, aggregator, host, heard_age),
-            Input::Observers { subject, observers } => self.on_observers(subject, observers),
-            Input::Verified {
-                verifier,
-                round,
-                health,
-                answers,
-            } => self.on_verified(verifier, round, health, &answers),
-            Input::Lease { node, read } => self.on_lease(&node, read),
-            Input::Api(health) => self.on_api_health(health),
-            Input::Leadership(leads) => self.on_leadership(leads),
-            Input::Paused(paused) => self.on_operator_pause(paused),
-            Input::Regime(seen) => self.on_regime(seen),
-            Input::Written {
-                node,
-                episode,
-                outcome,
-            } => self.on_write_outcome(&node, episode, outcome),
-            Input::PeerView { aggregator, seen } => self.on_peer_view(aggregator, seen),
-            Input::AgentPod { node, pod } => self.on_agent_pod(node, pod),
-            Input::RequestFailed(node) => self
-                .requester
-                .record_failure(self.now, self.world.nodes.get_mut(&node)),
-            Input::ControlPlaneNode(node) => self.on_control_plane_node(&node),
-            Input::ApiServerLost => self.echoes.lose_api_server(self.now),
-            // `step` has handled the pause and the time.
-            Input::Suspended { .. } | Input::Wake => {}
-        }
-    }
-
     fn view(&self) -> View<'_> {
         View {
             now: self.now,
             switches: self.switches,
-            mode_without_requests: self.mode_without_requests,
+            mode_without_requests: self.config.mode_without_requests,
             world: &self.world,
             own_host: self.world.aggregator_host(self.config.me),
             census: &self.census,

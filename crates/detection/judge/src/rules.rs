@@ -1,38 +1,26 @@
 //! The rules that mark a node, with the names and in the order of docs/concepts/rules.md.
 //!
-//! They read nothing but [`Facts`]. A mark that is due must still pass the rules in [`holds`].
-//!
-//! # Rare waits
-//!
-//! A kubelet is silent once a request has gone unanswered for its [`Wait`], and for at least
-//! twice the slowest recent echo, while other kubelets answered later requests. Silence counts only
-//! for a request that the kubelet was bound to answer: through a running agent container from kubelet
-//! 1.34, or through its Node. A request that failed never counts, not even for other nodes in a mass
-//! failure. The wait overlaps with the failure threshold or the grace period, and the later end counts.
-//!
-//! When an API server dies, a healthy kubelet's watch can stall for 45 s, so that it sees no request.
-//! The full wait therefore applies when several reachable nodes do not echo. For 50 s after an API
-//! server is lost, an unreachable node gets the API-loss wait instead of the breaker, no-witness and
-//! full waits. A worker that outlived the server and rarely renews its Lease gets it instead of the
-//! waits with witnesses too. If an unreachable node has also echoed, which shows a partition, the
-//! deaf-watch wait (70 s, for a stalled watch) replaces every wait.
+//! They read nothing but [`Facts`]. A mark that is due must still pass the rules in [`holds`]. [`waits`] says
+//! when a kubelet is silent.
 //!
 //! After an announced shutdown, repeated reboots do not lengthen the threshold, and a circuit breaker
 //! imposes the breaker wait. The announcement ends when the kubelet withdraws it, reverts a mark, or
 //! still runs 15 minutes later.
 
 pub(crate) mod holds;
+pub(crate) mod switches;
+pub(crate) mod waits;
 
+use self::waits::{Silent, Wait};
 use crate::constants::{AGENT_MISSING_AFTER, IN_TREE_GRACE, RENEWAL_SEEN_WITHIN};
-use crate::evidence::Weakness;
-use crate::facts::{ExpiryEvidence, Facts, MissingProof, PodRequest, Reachability, Silent};
-use crate::silence::Silence;
-use crate::state::CutOff;
-use crate::suspicion::Extent;
-use crate::switches::Off;
-use crate::table::{Agent, Port};
-use crate::verdict::{Rule, Verdict};
-use crate::wait::Wait;
+use crate::evidence::state::CutOff;
+use crate::evidence::suspicion::Extent;
+use crate::facts::silence::Silence;
+use crate::facts::{Facts, MissingProof, PodRequest, Reachability};
+use crate::interface::evidence::Weakness;
+use crate::interface::table::{Agent, Port};
+use crate::interface::verdict::{Rule, Verdict};
+use crate::rules::switches::Off;
 
 /// The result of the rules for one node. Nothing changes it afterwards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,9 +73,9 @@ fn unreachable(facts: &Facts) -> Option<Ruling> {
     let kubelet = &facts.kubelet;
     let rule = if weak_evidence(facts).is_none() {
         Rule::NoPacketFromHost
-    } else if kubelet.silent < Silent::ByWitnessWait && !facts.is_unknown() {
+    } else if kubelet.silent() < Silent::ByWitnessWait && !facts.is_unknown() {
         return None;
-    } else if kubelet.has_open_request || kubelet.is_sample_unanswered {
+    } else if kubelet.has_open_request || kubelet.is_sample_unanswered() {
         Rule::NoPacketAndNoEcho
     } else {
         Rule::NoPacketAndHeartbeatsSilent
@@ -135,7 +123,7 @@ fn no_proof_of_life(facts: &Facts) -> Option<Ruling> {
         // A kubelet that is not Ready may have stopped syncing pods, so its missing echo says little.
         let silence_counts = facts.is_ready() || missing_proof.failed_at.is_some();
         // Missing status reports say as little, because a kubelet without a Lease may report hourly.
-        let is_silent = facts.kubelet.silent == Silent::ByRequest
+        let is_silent = facts.kubelet.silent() == Silent::ByRequest
             || (is_silent && facts.kubelet.heartbeats_expire_after.is_some());
         failure.has_lasted(grace) && (facts.is_unknown() || (silence_counts && is_silent))
     } else {
@@ -158,7 +146,7 @@ fn no_witness(facts: &Facts) -> Option<Ruling> {
         && facts.peers.cannot_check()
         && facts.is_ready()
         && missing_proof.failure.has_lasted(Wait::NoWitness.duration())
-        && facts.kubelet.silent >= Silent::ByNoWitnessWait
+        && facts.kubelet.silent() >= Silent::ByNoWitnessWait
         && neither_echoes_nor_renews(facts);
     applies.then(|| by_kubelet(mark, missing_proof.failure, true))
 }
@@ -216,7 +204,7 @@ fn last_resort(facts: &Facts) -> Option<(Verdict, Silence)> {
         // The verdict stays, because a marked node's silence is no longer measured.
         facts.applied_mark == Some(verdict)
     } else {
-        expiry.evidence != ExpiryEvidence::None
+        facts.kubelet.has_ignored(expiry) || expiry.missed_renewals
     };
     applies.then_some((verdict, expiry.silence))
 }
@@ -249,7 +237,7 @@ pub(crate) fn weak_evidence(facts: &Facts) -> Option<Weakness> {
 /// Whether the announcement of a shutdown replaces the silent kubelet. A kubelet cannot be asked once it
 /// has ended the agent's pod, so each shutdown would take minutes. Its port must be silent, because the
 /// kubelet outlives the agent.
-fn announced_shutdown(facts: &Facts) -> bool {
+pub(crate) fn announced_shutdown(facts: &Facts) -> bool {
     facts.switches.is_on(Off::Shutdown)
         && facts.is_shutting_down
         && facts.peers.port == Port::Silent

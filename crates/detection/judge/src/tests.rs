@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-use swimlet_protocol::frame::{AgentAnswer, PortAnswer};
-use swimlet_protocol::{MemberKey, Moment};
+use swimlet_protocol::{AgentAnswer, MemberKey, Moment, PortAnswer};
 
-use crate::echo::Echo;
+use crate::evidence::echo::Echo;
+use crate::evidence::state::{Contact, Node, Write, WriteState};
+use crate::evidence::suspicion::{Check, Extent, Round};
+use crate::facts::silence::Silence;
 use crate::facts::{
-    Facts, Kubelet, MissingProof, Peers, PodEcho, PodRequest, Reachability, Silent,
+    Facts, Kubelet, MissingProof, Peers, PodEcho, PodRequest, Reachability, Unanswered,
 };
-use crate::silence::Silence;
-use crate::state::{Contact, Node, Write, WriteState};
-use crate::suspicion::{Check, Extent, Round};
-use crate::switches::Switches;
-use crate::table::{Agent, Heartbeats, Port};
+use crate::interface::table::{Agent, Heartbeats, Port};
+use crate::rules::switches::Switches;
+use crate::rules::waits::{Silent, Wait};
 use crate::{
     AgentPod, AnswerSeen, LeaseRead, NodeRef, NodeRoute, NodeSeen, Profile, ReadyCondition,
     ReadyStatus, Verdict,
@@ -83,12 +83,11 @@ impl Facts {
                 is_verification_new: false,
             },
             kubelet: Kubelet {
-                silent: Silent::No,
+                unanswered: Unanswered::default(),
                 request: PodRequest::Sent,
                 has_open_request: false,
                 echo: PodEcho::NotAwaited,
-                watch_may_be_stalled: false,
-                is_sample_unanswered: false,
+                is_pod_sample_unanswered: false,
                 can_be_asked_now: true,
                 latest_try: lasting(0),
                 first_try: lasting(0),
@@ -149,7 +148,7 @@ impl Facts {
             failure: since(50),
             host_answers: true,
         });
-        facts.kubelet.silent = Silent::ByHeartbeats;
+        facts.kubelet.set_silent(Silent::ByHeartbeats);
         facts.kubelet.has_open_request = true;
         facts.kubelet.no_heartbeat = lasting(11);
         facts
@@ -219,7 +218,6 @@ pub(crate) fn queued(verdict: Verdict) -> Write {
         began: at(96),
         at: at(100),
         state: WriteState::Pending,
-        is_overdue: false,
     }
 }
 
@@ -332,7 +330,7 @@ impl Node {
 
     /// The agent reports that it cannot reach the API server.
     pub(crate) fn fail_api_check(&mut self, time: u64) {
-        use swimlet_protocol::frame::Check::{Failing, Passing};
+        use swimlet_protocol::{Check::Failing, Check::Passing};
         self.checks.record(at(time), Passing, Passing, Failing);
     }
 
@@ -360,5 +358,25 @@ impl Node {
                 case.accuse(verifier, now);
             }
         }
+    }
+}
+
+impl Kubelet {
+    /// Gives it the unanswered requests that just make it this silent.
+    pub(crate) fn set_silent(&mut self, silent: Silent) {
+        let trusted = match silent {
+            Silent::ByWitnessWait => Wait::Witness.duration(),
+            Silent::ByBreakerWait => Wait::Breaker.duration(),
+            Silent::ByNoWitnessWait => Wait::NoWitness.duration(),
+            _ => Duration::ZERO,
+        };
+        self.unanswered = Unanswered {
+            trusted,
+            trusted_with_sample: trusted,
+            was_in_sight: true,
+            missed_two_periods: silent == Silent::ByHeartbeats,
+            through_pod: Wait::Full.duration() * u32::from(silent == Silent::ByRequest),
+            ..Unanswered::default()
+        };
     }
 }

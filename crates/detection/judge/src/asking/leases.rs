@@ -4,17 +4,17 @@ use std::time::Duration;
 
 use swimlet_protocol::{Delay, Moment};
 
+use crate::asking::pace;
 use crate::constants::{
     ECHO_WITHIN, HEARD_WITHIN, HEARTBEAT_LOOK, HEARTBEAT_LOOK_FIRST, HEARTBEAT_LOOKS_PER_SECOND,
     HEARTBEAT_READS_MAX, LEASE_READ_INTERVAL, LEASE_READS_MAX,
 };
-use crate::input::LeaseRead;
-use crate::nodes::Nodes;
-use crate::outbox::Outbox;
-use crate::output::Output;
-use crate::pace;
-use crate::standing::Stats;
-use crate::state::Node;
+use crate::evidence::nodes::Nodes;
+use crate::evidence::state::Node;
+use crate::interface::input::LeaseRead;
+use crate::interface::outbox::Outbox;
+use crate::interface::output::Output;
+use crate::interface::standing::Stats;
 use crate::time::Happened;
 
 /// The reads that the Kubernetes client sends at once. Further ones wait in its queue.
@@ -44,7 +44,8 @@ impl LeaseReads {
         interval: Duration,
         outbox: &mut Outbox,
     ) -> bool {
-        if node.is_marked() || !node.heartbeats.read_is_due(now, interval) {
+        let is_settled = node.is_marked() && !node.owes_revert(now);
+        if is_settled || !node.heartbeats.read_is_due(now, interval) {
             return false;
         }
         if self.in_flight + self.held_back >= LEASE_READS_MAX {

@@ -10,22 +10,25 @@ use swimlet_protocol::Moment;
 
 use crate::constants::{
     ECHO_WITHIN, HEARD_WITHIN, IN_TREE_GRACE, KUBELET_MINOR_TESTED, LAST_RESORT_RETRY,
-    NODE_CONTROL_INTERVAL, NODE_REQUESTS_PER_SECOND, NODE_SAMPLING_MAX, SHARED_CAUSE_HOLD_MAX,
-    UNTESTED_CONTROLS_MAX,
+    NODE_CONTROL_INTERVAL, NODE_REQUESTS_AT_ONCE, NODE_REQUESTS_PER_SECOND, NODE_SAMPLING_MAX,
+    SHARED_CAUSE_HOLD_MAX, UNTESTED_CONTROLS_MAX,
 };
-use crate::node::NodeRef;
-use crate::nodes::{Nodes, Slot};
-use crate::state::Node;
-use crate::suspicion::Suspicion;
-use crate::switches::Off;
+use crate::evidence::nodes::{Nodes, Slot};
+use crate::evidence::state::Node;
+use crate::evidence::suspicion::Suspicion;
+use crate::facts::view::View;
+use crate::interface::node::NodeRef;
+use crate::interface::outbox::Outbox;
+use crate::interface::output::Output;
+use crate::rules::switches::Off;
+use crate::rules::waits::{self, Wait};
 use crate::time::Happened;
-use crate::view::View;
-use crate::wait::Wait;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NodeRequester {
-    /// The requests that the caller has not taken; at most [`NODE_REQUESTS_PER_SECOND`].
+    /// The requests that wait for those under way; at most [`NODE_REQUESTS_PER_SECOND`].
     queued: VecDeque<NodeRef>,
+    under_way: usize,
     /// When the latest [`NODE_REQUESTS_PER_SECOND`] requests were made, oldest first.
     sent_at: VecDeque<Moment>,
     control_sent_at: Option<Moment>,
@@ -34,8 +37,17 @@ pub(crate) struct NodeRequester {
 }
 
 impl NodeRequester {
-    pub(crate) fn take(&mut self) -> Option<NodeRef> {
-        self.queued.pop_front()
+    /// Emits the queued requests that have room.
+    pub(crate) fn flush(&mut self, outbox: &mut Outbox) {
+        while self.under_way < NODE_REQUESTS_AT_ONCE
+            && let Some(node) = self.queued.pop_front()
+        {
+            self.under_way += usize::from(outbox.push(Output::RequestThroughNode(node)));
+        }
+    }
+
+    pub(crate) const fn end(&mut self) {
+        self.under_way = self.under_way.saturating_sub(1);
     }
 
     /// Returns whether the rate limit let the request through.
@@ -107,7 +119,7 @@ fn needs_control(view: &View<'_>, node: &Node) -> bool {
         && node.pod_request_since().is_some_and(|at| at < asked_at);
     let is_unproven = node.node_requests.unproven_minor().is_some();
     let is_due = |silence| {
-        let due = view.node_control_due(node, silence);
+        let due = waits::node_control_due(view.stall_signs(node), silence);
         due <= view.now && (is_unproven || view.echoes.through_node.answered_at() < due)
     };
     let for_proof = !pod_decides && view.node_silence(node, asked_at).is_some_and(is_due);
@@ -230,7 +242,7 @@ fn pod_had_its_turn(view: &View<'_>, node: &Node, since: Moment) -> bool {
     if !pod.works() {
         true
     } else if pod.is_bound() {
-        is_stalled && !view.can_ask(node) && !view.kubelet_is_silent(node, Wait::Full)
+        is_stalled && !view.can_ask(node) && !view.unanswered(node).is_silent_by(Wait::Full)
     } else {
         let was_asked = pod.open_since().is_some() || pod.asked_at() >= Some(since);
         is_stalled || (was_asked && !pod.is_in_transit(now))

@@ -7,7 +7,7 @@ use swimlet_protocol::{Delay, Moment};
 /// The time that one budget covers.
 const PERIOD: Duration = Duration::from_millis(400);
 /// At full speed, every node could get a round in this time.
-const ALL_NODES_WITHIN_S: usize = 4;
+pub(crate) const ALL_NODES_WITHIN_S: usize = 4;
 /// The full rate of a small cluster.
 const CASES_PER_SECOND_MIN: usize = 40;
 

@@ -4,23 +4,23 @@ use std::collections::BTreeMap;
 
 use swimlet_protocol::{Delay, Moment, NodeName, RateLimiter, Zone};
 
+use crate::asking::pace;
 use crate::constants::{
     API_SERVER_LOST_FOR, ASK_AGAIN_AFTER, ASK_GAP_MIN, CONTROL_BURST, CONTROL_INTERVAL,
     CONTROLS_UNANSWERED_MAX, ECHO_GAP_MAX, ECHO_WITHIN, HEARD_WITHIN, LAST_RESORT_RETRY, NODES_MAX,
     RENEWAL_SEEN_WITHIN, REQUEST_BURST, REQUEST_INTERVAL, REQUESTS_PER_TICK,
 };
-use crate::echo::Echo;
-use crate::echo_health::EchoHealth;
-use crate::nodes::{Nodes, Slot};
-use crate::outbox::Outbox;
-use crate::output::Output;
-use crate::pace;
-use crate::request::{AgentPod, RequestStats};
-use crate::state::Node;
+use crate::evidence::echo::Echo;
+use crate::evidence::echo_health::EchoHealth;
+use crate::evidence::nodes::{Nodes, Slot};
+use crate::evidence::state::Node;
+use crate::facts::view::View;
+use crate::interface::outbox::Outbox;
+use crate::interface::output::Output;
+use crate::interface::request::{AgentPod, RequestStats};
+use crate::interface::verdict::{Rule, Verdict};
+use crate::rules::waits::Wait;
 use crate::time::Happened;
-use crate::verdict::{Rule, Verdict};
-use crate::view::View;
-use crate::wait::Wait;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Requester {
@@ -173,7 +173,7 @@ impl Requester {
                 && (node.requests.is_bound() || node.heartbeats.renews_within(RENEWAL_SEEN_WITHIN))
                 && needs_heartbeat(view, node)
                 && (mark_depends_on_echoes(node, now)
-                    || !view.kubelet_is_silent(node, Wait::Full)
+                    || !view.unanswered(node).is_silent_by(Wait::Full)
                     || (node.is_ready() && view.overdue_since(node).is_some()))
         };
         if !view.world.nodes.values().any(is_measured) {

@@ -4,26 +4,25 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use swimlet_protocol::frame::{SUBJECTS_MAX, VerifySubject};
-use swimlet_protocol::{Delay, MemberKey, Moment};
+use swimlet_protocol::{Delay, MemberKey, Moment, SUBJECTS_MAX, VerifySubject};
 
+use crate::asking::pace::{ALL_NODES_WITHIN_S, Pace};
+use crate::asking::verifiers::{self, rotate};
 use crate::constants::{
     ALL_LEFT_WITHIN, ANSWER_WITHIN, ASKS_MAX, CASES_PER_ROUND_MAX, DIRECT_CHECK_INTERVAL,
     FAST_ROUNDS_FOR, FEW_CASES_MAX, HOST_MAY_FOLLOW_FOR, LEFT_CHECK_INTERVAL, MANY_CASES,
     QUORUM_CHECK_EVERY, ROUND_SLACK, ROUNDS_KEPT,
 };
-use crate::input::AnswerSeen;
-use crate::nodes::{Nodes, Slot};
-use crate::outbox::Outbox;
-use crate::output::{Ask, Output};
-use crate::pace::Pace;
-use crate::standing::Stats;
-use crate::state::Node;
-use crate::suspicion::{Check, Round, Suspicion};
+use crate::evidence::nodes::{Nodes, Slot};
+use crate::evidence::state::Node;
+use crate::evidence::suspicion::{Check, Round, Suspicion};
+use crate::evidence::world::World;
+use crate::facts::view::View;
+use crate::interface::input::AnswerSeen;
+use crate::interface::outbox::Outbox;
+use crate::interface::output::{Ask, Output};
+use crate::interface::standing::Stats;
 use crate::time::Happened;
-use crate::verifiers::{self, rotate};
-use crate::view::View;
-use crate::world::World;
 
 /// The subjects that each verifier is asked about.
 type Batch = BTreeMap<MemberKey, Vec<VerifySubject>>;
@@ -162,7 +161,8 @@ impl Rounds {
     pub(crate) fn plan_quorum_check(&self, view: &View<'_>) -> Option<Vec<MemberKey>> {
         let is_at_full_rate = |node: &&Node| {
             node.case.as_ref().is_some_and(|case| {
-                view.verifies(case) && round_interval(view, node, case) < LEFT_CHECK_INTERVAL
+                let is_frequent = || round_interval(view, node, case) < LEFT_CHECK_INTERVAL;
+                view.verifies(case) && (node.marks.is_marking_pods() || is_frequent())
             })
         };
         let nodes = &view.world.nodes;
@@ -191,7 +191,6 @@ impl Rounds {
         Some(polled.map(|node| node.seen.key).collect())
     }
 
-    /// Sends each agent an empty request, which it answers at once.
     pub(crate) fn start_quorum_check(
         &mut self,
         now: Moment,
@@ -199,6 +198,11 @@ impl Rounds {
         outbox: &mut Outbox,
     ) {
         self.next_quorum_check = now + QUORUM_CHECK_EVERY;
+        self.probe(now, agents, outbox);
+    }
+
+    /// Sends each agent an empty request, which it answers at once.
+    pub(crate) fn probe(&mut self, now: Moment, agents: &[MemberKey], outbox: &mut Outbox) {
         let round = self.next_id();
         let batch = agents.iter().map(|agent| (*agent, Vec::new())).collect();
         self.send(now, round, batch, outbox);
@@ -298,7 +302,9 @@ impl Rounds {
             node.contact.record_packet(now);
         } else if findings.is_silence() {
             self.accusers_evicted += u64::from(!case.accuse(request.verifier, request.sent_at));
-            if case.resume_full_rate(request.sent_at, node.profile.round_interval()) {
+            if !node.marks.is_marking_pods()
+                && case.resume_full_rate(request.sent_at, node.profile.round_interval())
+            {
                 // The Lease may have been renewed between its last read and this silence.
                 node.heartbeats.reset_baseline();
             }
@@ -317,8 +323,8 @@ impl Rounds {
 
 /// The cases whose round is due. If there is one, those due within [`ROUND_SLACK`] join it.
 ///
-/// If they exceed the `budget`, those that have begun come first, so that some finish. Marked nodes come
-/// last.
+/// If they exceed the `budget`, those that have begun come first, so that some finish. Nodes whose replicas
+/// are marked come after those whose replicas still get traffic, and marked Nodes come last.
 fn due_cases<'a>(view: &View<'a>, budget: usize) -> Vec<(Slot, &'a Suspicion)> {
     let nodes = &view.world.nodes;
     let due_by = |time| {
@@ -336,6 +342,7 @@ fn due_cases<'a>(view: &View<'a>, budget: usize) -> Vec<(Slot, &'a Suspicion)> {
         (
             node.is_marked(),
             !node.is_undecided(),
+            node.marks.pods().is_some(),
             !has_begun,
             case.next_round_at(),
             node.name(),
@@ -359,14 +366,16 @@ fn round_interval(view: &View<'_>, node: &Node, case: &Suspicion) -> Duration {
 }
 
 /// The interval between the rounds of a silent node. Among many cases, a mark gets the two rounds that it
-/// needs instead of four.
+/// needs instead of four, and the Nodes that wait for their delay leave room for the others.
 fn silent_interval(view: &View<'_>, node: &Node) -> Duration {
     let interval = node.profile.round_interval();
-    if view.census.undecided > MANY_CASES {
+    if view.census.undecided <= MANY_CASES {
+        interval
+    } else if node.marks.is_marking_pods() {
+        Duration::from_secs(ALL_NODES_WITHIN_S as u64)
+    } else {
         // Twice the interval would pass for a direct check.
         interval * 19 / 10
-    } else {
-        interval
     }
 }
 

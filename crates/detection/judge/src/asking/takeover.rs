@@ -6,13 +6,12 @@ use std::collections::BTreeSet;
 use swimlet_protocol::{MemberKey, Moment, NodeName};
 
 use crate::constants::LEADER_REPLACED_WITHIN;
+use crate::evidence::state::Node;
+use crate::evidence::world::World;
 use crate::facts::Reachability;
-use crate::outbox::Outbox;
-use crate::output::Output;
-use crate::silence::Awaited;
-use crate::state::Node;
-use crate::view::View;
-use crate::world::World;
+use crate::facts::view::{Awaited, View};
+use crate::interface::outbox::Outbox;
+use crate::interface::output::Output;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Takeover {

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use swimlet_protocol::{MemberKey, Zone};
 
 use crate::constants::{OBSERVERS_ASKED_MAX, OBSERVERS_INSIDE};
-use crate::state::Node;
-use crate::view::View;
-use crate::world::World;
+use crate::evidence::state::Node;
+use crate::evidence::world::World;
+use crate::facts::view::View;
 
 /// Chooses the verifiers of one round: observers from other zones first, one from the node's own
 /// zone, and every aggregator.

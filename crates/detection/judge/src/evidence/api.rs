@@ -5,8 +5,8 @@ use std::time::Duration;
 use swimlet_protocol::Moment;
 
 use crate::constants::{LAST_RESORT_AFTER, QUIET_AFTER, SHARED_CAUSE_HOLD_MAX};
-use crate::input::{ApiHealth, WatchHealth};
-use crate::regime::{Regime, RegimeSeen};
+use crate::interface::input::{ApiHealth, WatchHealth};
+use crate::interface::regime::{Regime, RegimeSeen};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Api {

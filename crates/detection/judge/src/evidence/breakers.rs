@@ -6,13 +6,13 @@ use std::collections::BTreeSet;
 use swimlet_protocol::Moment;
 
 use crate::constants::{GRADED_WITHIN, IN_TREE_GRACE};
-use crate::input::SeenShare;
-use crate::nodes::Nodes;
-use crate::output::{Brake, Brakes, Notice};
-use crate::pools::Pools;
+use crate::evidence::nodes::Nodes;
+use crate::evidence::pools::Pools;
+use crate::evidence::world::Census;
+use crate::interface::input::SeenShare;
+use crate::interface::output::{Brake, Brakes, Notice};
+use crate::interface::verdict::{Rule, Verdict};
 use crate::time::Happened;
-use crate::verdict::{Rule, Verdict};
-use crate::world::Census;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Breakers {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use swimlet_protocol::{Moment, NodeName};
 
 use crate::constants::{ECHO_FLOOR, ECHO_GAP_MAX, HEARD_WITHIN};
-use crate::request::{AgentPod, HeartbeatRequest, RequestStatus};
+use crate::interface::request::{AgentPod, HeartbeatRequest, RequestStatus};
 use crate::time::latest;
 
 /// One node's agent pod and the latest request made through it.

@@ -14,13 +14,12 @@ use crate::constants::{
     API_SERVER_LOST_FOR, ECHO_GAP_ELECTION, ECHO_GAP_MAX, ECHO_WITHIN, GRADED_WITHIN, HEARD_WITHIN,
     REQUEST_BURST, SAMPLE_MIN,
 };
-use crate::echo::Echo;
-use crate::nodes::Nodes;
-use crate::recent_echoes::RecentEchoes;
-use crate::silence::Silence;
-use crate::state::Node;
+use crate::evidence::echo::Echo;
+use crate::evidence::nodes::Nodes;
+use crate::evidence::recent_echoes::RecentEchoes;
+use crate::evidence::state::Node;
+use crate::evidence::world::is_many;
 use crate::time::Happened;
-use crate::world::is_many;
 
 /// Whether missing echoes can be trusted, across the cluster.
 #[derive(Clone, Debug, Default)]
@@ -208,20 +207,16 @@ impl EchoHealth {
 
     /// Like [`Self::worked_for`], for the waits that are too short to outlast a stalled watch. They
     /// restart while several reachable nodes do not echo.
-    pub(crate) fn trusted_for(&self, silence: Silence) -> Duration {
+    pub(crate) fn trusted_for(&self, since: Moment) -> Duration {
         if self.blocked {
             return Duration::ZERO;
         }
-        self.worked_since(silence.began().max(self.trusted_from))
+        self.worked_for(since.max(self.trusted_from))
     }
 
-    /// For how long requests are known to have worked during a silence. After a gap the count
+    /// For how long requests are known to have worked since then. After a gap the count
     /// restarts, because the first kubelet to recover says nothing about the others.
-    pub(crate) fn worked_for(&self, silence: Silence) -> Duration {
-        self.worked_since(silence.began())
-    }
-
-    fn worked_since(&self, since: Moment) -> Duration {
+    pub(crate) fn worked_for(&self, since: Moment) -> Duration {
         let gaps = self.gaps.iter().zip([ECHO_GAP_MAX, ECHO_GAP_ELECTION]);
         // While echoes stay as slow as the first after a gap, that was their delay and no stall.
         let breaks = gaps

@@ -12,9 +12,9 @@ use crate::constants::{
     LEASE_READ_TIMEOUT, LEASE_RENEWALS_PER_DURATION, LEASE_RETRY, LEASE_UNDER_WAY_MAX, QUIET_AFTER,
     RENEWAL_MARGIN, RENEWAL_SEEN_WITHIN, SILENT_PERIODS, STATUS_REPORT_PERIOD,
 };
-use crate::echo::Echo;
-use crate::input::LeaseRead;
-use crate::table::Heartbeats;
+use crate::evidence::echo::Echo;
+use crate::interface::input::LeaseRead;
+use crate::interface::table::Heartbeats;
 use crate::time::Happened;
 
 /// One node's heartbeat history and Lease reads.

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use swimlet_protocol::{MemberKey, Moment, NodeName};
 
 use crate::constants::{AGGREGATOR_REMEMBERED, HEARD_WITHIN, PEER_VIEW_FRESH, STEP_DOWN_AFTER};
-use crate::input::SeenShare;
-use crate::nodes::Nodes;
-use crate::output::StepDownReason;
+use crate::evidence::nodes::Nodes;
+use crate::evidence::world::World;
+use crate::interface::input::SeenShare;
+use crate::interface::output::StepDownReason;
 use crate::time::Happened;
-use crate::world::World;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Leadership {

@@ -4,8 +4,8 @@
 use swimlet_protocol::Moment;
 
 use crate::constants::{ASK_AGAIN_AFTER, HEARD_WITHIN, NODE_REQUEST_GAP};
-use crate::echo::Echo;
-use crate::request::{NodeRoute, RequestStatus};
+use crate::evidence::echo::Echo;
+use crate::interface::request::{NodeRoute, RequestStatus};
 use crate::time::{Happened, latest};
 
 /// The latest request through one Node.

@@ -5,8 +5,8 @@ use std::ops::{Index, IndexMut};
 
 use swimlet_protocol::{MemberKey, NodeName};
 
-use crate::node::NodeRef;
-use crate::state::Node;
+use crate::evidence::state::Node;
+use crate::interface::node::NodeRef;
 
 /// A node's place in [`Nodes`]. It is valid until that node is removed, so it is never stored.
 #[derive(Clone, Copy, Debug)]

@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use swimlet_protocol::{MemberKey, Moment, NodeName};
 
 use crate::constants::{ORPHAN_AFTER, ORPHANS_MAX};
-use crate::output::Notice;
-use crate::state::Node;
-use crate::world::World;
+use crate::evidence::state::Node;
+use crate::evidence::world::World;
+use crate::interface::output::Notice;
 
 /// The agents whose Node was deleted recently; at most [`ORPHANS_MAX`].
 #[derive(Clone, Debug, Default)]

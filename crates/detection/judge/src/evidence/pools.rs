@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::mode::Mode;
-use crate::nodes::Nodes;
-use crate::policy::Pool;
-use crate::state::Node;
+use crate::evidence::nodes::Nodes;
+use crate::evidence::state::Node;
+use crate::interface::mode::Mode;
+use crate::interface::policy::Pool;
 
 /// The counts of every pool that has a node, which is at most one entry per policy.
 #[derive(Clone, Debug, Default)]

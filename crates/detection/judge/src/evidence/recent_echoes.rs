@@ -6,7 +6,7 @@ use std::time::Duration;
 use swimlet_protocol::Moment;
 
 use crate::constants::{RECENT_ECHOES_MAX, STATUS_LOOP};
-use crate::echo::Echo;
+use crate::evidence::echo::Echo;
 
 /// The echoes of the last [`STATUS_LOOP`], in which every working kubelet gets to answer.
 #[derive(Clone, Debug, Default)]

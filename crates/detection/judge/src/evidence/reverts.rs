@@ -6,7 +6,7 @@ use std::time::Duration;
 use swimlet_protocol::{Moment, NodeName};
 
 use crate::constants::{TAKEN_BACK_EXCUSED_WITHIN, TAKEN_BACK_KEPT};
-use crate::output::Notice;
+use crate::interface::output::Notice;
 
 /// The latest [`TAKEN_BACK_KEPT`] reverted marks, oldest first.
 #[derive(Clone, Debug, Default)]

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use swimlet_protocol::Moment;
-use swimlet_protocol::frame::Check;
+use swimlet_protocol::{Check, Moment};
 
 use crate::constants::{
     ASK_AGAIN_AFTER, CRASH_LOOP_WITHIN, HEARD_WITHIN, OBSERVED_AFTER, PROOF_FORGOTTEN,

@@ -3,15 +3,14 @@
 use swimlet_protocol::Moment;
 
 use crate::constants::{IN_TREE_GRACE, SHARED_CAUSE_AFTER};
+use crate::evidence::nodes::Slot;
+use crate::evidence::state::{Node, Write};
+use crate::evidence::suspicion::Suspicion;
+use crate::evidence::world::is_many;
 use crate::facts::MissingProof;
-use crate::nodes::Slot;
-use crate::silence::Awaited;
-use crate::state::{Node, Write};
-use crate::suspicion::Suspicion;
-use crate::verdict::Verdict;
-use crate::view::View;
-use crate::wait::Wait;
-use crate::world::is_many;
+use crate::facts::view::{Awaited, View};
+use crate::interface::verdict::Verdict;
+use crate::rules::waits::Wait;
 
 /// The counts of one tick.
 #[derive(Debug, Default)]

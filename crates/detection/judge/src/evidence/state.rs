@@ -3,6 +3,7 @@
 mod contact;
 mod marks;
 mod objections;
+mod restore;
 
 use std::time::Duration;
 
@@ -11,21 +12,24 @@ use swimlet_protocol::{MemberKey, Moment, NodeName};
 pub(crate) use self::contact::Contact;
 pub(crate) use self::marks::{Marks, PodMark, Write, WriteState};
 pub(crate) use self::objections::{CutOff, Objections};
-use crate::config::Profile;
+pub(crate) use self::restore::Restore;
 use crate::constants::{
     ECHO_WITHIN, GRADED_WITHIN, HEARD_WITHIN, HEARTBEAT_LOOK, LEASE_READ_INTERVAL,
-    SHUTDOWN_STALE_AFTER,
+    RENEWAL_SEEN_WITHIN, SHUTDOWN_STALE_AFTER, SPARED_FOR,
 };
-use crate::echo::EchoTrack;
-use crate::heartbeat::HeartbeatTrack;
-use crate::node::{Lifecycle, NodeSeen, ReadyCondition, ReadyStatus};
-use crate::node_echo::NodeEchoTrack;
-use crate::policy::{Policy, Pool};
-use crate::self_checks::{ProofCheck, SelfChecks};
-use crate::suspicion::Suspicion;
+use crate::evidence::echo::EchoTrack;
+use crate::evidence::heartbeat::HeartbeatTrack;
+use crate::evidence::node_echo::NodeEchoTrack;
+use crate::evidence::self_checks::{ProofCheck, SelfChecks};
+use crate::evidence::suspicion::Suspicion;
+use crate::interface::account::Awaits;
+use crate::interface::config::Profile;
+use crate::interface::node::{Lifecycle, NodeSeen, ReadyCondition, ReadyStatus};
+use crate::interface::output::PodOrder;
+use crate::interface::policy::{Policy, Pool};
+use crate::interface::verdict::{Rule, Verdict};
+use crate::rules::waits::Wait;
 use crate::time::{Happened, latest};
-use crate::verdict::{Rule, Verdict};
-use crate::wait::Wait;
 
 /// The state of one Node object. A Node that is re-created with a new UID starts from scratch.
 #[derive(Clone, Debug)]
@@ -34,7 +38,7 @@ pub(crate) struct Node {
     pub(crate) seen: NodeSeen,
     /// The node's own policy; `None` if the installation's default applies.
     pub(crate) policy: Option<Box<Policy>>,
-    /// The profile of that policy, or the default one.
+    /// The profile that times its first mark, by that policy or the defaults.
     pub(crate) profile: Profile,
     /// Whether an API server may run on the node.
     pub(crate) control_plane: bool,
@@ -62,6 +66,13 @@ pub(crate) struct Node {
 
     // The judge's earlier results.
     pub(crate) marks: Marks,
+    pub(crate) restore: Restore,
+    /// The order that was sent last.
+    pub(crate) pod_order: PodOrder,
+    /// What its mark waited for when it was last due. Only the account reads it.
+    pub(crate) awaits: Awaits,
+    /// When operators were told that its kubelet had reverted a mark.
+    pub(crate) taken_back_at: Option<Moment>,
     unproven_since: Option<Moment>,
     /// Whether it has counted towards a shared cause since then.
     pub(crate) has_shared_a_cause: bool,
@@ -114,6 +125,10 @@ impl Node {
             proven_off_at: None,
             resumed_at: None,
             marks: Marks::default(),
+            restore: Restore::default(),
+            pod_order: PodOrder::default(),
+            awaits: Awaits::Evidence,
+            taken_back_at: None,
             unproven_since: None,
             has_shared_a_cause: false,
             lost_agent_and_kubelet_at: None,
@@ -196,19 +211,11 @@ impl Node {
         }
     }
 
-    /// Expires the rounds of an undecided case that has waited too long for its turn.
-    pub(crate) fn expire_rounds(&mut self, now: Moment) {
-        if self.case.is_some()
-            && self.is_undecided()
-            && let Some(case) = &mut self.case
-        {
-            case.expire_rounds(now);
-        }
-    }
-
     /// Restarts every silence after a process pause, and leaves `missed` out of the time windows.
     pub(crate) fn resume(&mut self, now: Moment, missed: Duration) {
         self.resumed_at = Some(now);
+        self.restore.void_answer();
+        self.marks.skip_pause(now, missed);
         self.heartbeats.restart_silence(now, missed);
         if let Some(left_at) = self.contact.left_at() {
             self.contact.leave((left_at + missed).min(now));
@@ -232,6 +239,7 @@ impl Node {
 
     pub(crate) fn prove_off(&mut self, at: Moment) {
         self.proven_off_at = Some(at);
+        self.restore = Restore::Forbidden;
     }
 
     pub(crate) fn record_verdict(&mut self, now: Moment, verdict: Verdict, rule: Rule) {
@@ -255,10 +263,6 @@ impl Node {
 
     pub(crate) const fn resumed_at(&self) -> Option<Moment> {
         self.resumed_at
-    }
-
-    pub(crate) const fn proven_off_at(&self) -> Option<Moment> {
-        self.proven_off_at
     }
 
     pub(crate) const fn last(&self) -> LastVerdict {
@@ -285,7 +289,7 @@ impl Node {
     }
 
     pub(crate) fn pools(&self) -> impl Iterator<Item = &Pool> {
-        self.policy.iter().flat_map(|policy| policy.pools())
+        self.policy.iter().flat_map(|policy| &policy.pools)
     }
 
     /// Whether the node counts in the census: it had an agent, and is not being removed.
@@ -309,6 +313,30 @@ impl Node {
     /// Whether swimlet has marked it, or is about to.
     pub(crate) fn is_marked(&self) -> bool {
         shown_mark(&self.seen).is_some() || self.marks.standing().is_some()
+    }
+
+    /// Since when its verdict has said that its host or its kubelet is up.
+    pub(crate) fn back_since(&self) -> Option<Moment> {
+        let is_back = match self.last.verdict {
+            // The verdict lags behind a new silence.
+            Verdict::Alive => self.confirmed_at().is_none(),
+            verdict => matches!(verdict, Verdict::AgentMissing | Verdict::MeshCutOff),
+        };
+        is_back.then_some(self.last.since)
+    }
+
+    /// Whether its host is back, and its kubelet is late in reverting the Node's mark. Only a default Lease then
+    /// shows whether that kubelet runs at all.
+    pub(crate) fn owes_revert(&self, now: Moment) -> bool {
+        self.has_own_unknown()
+            && self.heartbeats.renews_within(RENEWAL_SEEN_WITHIN)
+            && (self.back_since()).is_some_and(|since| now.since(since) >= SPARED_FOR / 2)
+    }
+
+    /// Whether the Node has swimlet's mark, even if the watch does not show that yet.
+    pub(crate) fn has_own_unknown(&self) -> bool {
+        let is_written = |write: Write| write.state == WriteState::Written;
+        shown_mark(&self.seen).is_some() || self.marks.write().is_some_and(is_written)
     }
 
     /// Whether swimlet has marked it or only its pods, or is about to.
@@ -347,7 +375,7 @@ impl Node {
     }
 
     /// When a peer last reached the agent, or the kubelet's port during the open case.
-    fn reached_at(&self) -> Option<Moment> {
+    pub(crate) fn reached_at(&self) -> Option<Moment> {
         let tls_answered_at = self.case.as_ref().and_then(Suspicion::tls_answered_at);
         latest([self.contact.heard_at(), tls_answered_at])
     }
@@ -398,9 +426,12 @@ impl Node {
         })
     }
 
-    /// Whether the node has an open case, a failing self-check, a pod mark or an unfinished write.
+    /// Whether the node has an open case, a failing self-check, an unfinished write or an order for its pods.
     pub(crate) fn needs_evaluation(&self) -> bool {
-        self.case.is_some() || self.checks.is_failing() || self.marks.is_in_progress()
+        self.case.is_some()
+            || self.checks.is_failing()
+            || self.marks.is_in_progress()
+            || self.pod_order != PodOrder::Leave
     }
 
     /// Whether the sweep can skip a node that does not [need evaluation](Self::needs_evaluation).
@@ -428,10 +459,15 @@ impl Node {
     /// The failure threshold. Flap damping lengthens it, but never beyond the time in which a node
     /// without witnesses is marked. A node that is rebooted several times does not flap.
     pub(crate) fn threshold(&self, now: Moment) -> Duration {
+        self.threshold_in(self.profile, now)
+    }
+
+    /// The failure threshold that the node would have in this profile.
+    pub(crate) fn threshold_in(&self, profile: Profile, now: Moment) -> Duration {
         if self.is_shutting_down() {
-            return self.profile.persistence();
+            return profile.persistence();
         }
-        (self.profile.persistence() * self.marks.damping(now)).min(Wait::Full.duration())
+        (profile.persistence() * self.marks.damping(now)).min(Wait::Full.duration())
     }
 
     /// Whether its kubelet's answer would matter. A hold stops requests too.

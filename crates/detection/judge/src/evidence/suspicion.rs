@@ -3,16 +3,15 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use swimlet_protocol::frame::{AgentAnswer, PortAnswer};
-use swimlet_protocol::{MemberKey, Moment};
+use swimlet_protocol::{AgentAnswer, MemberKey, Moment, PortAnswer};
 
 use crate::constants::{
     ACCUSERS_MAX, AGGREGATORS_MAX, ANSWER_WITHIN, DIRECT_CHECK_INTERVAL, HEALTH_COUNTED_MAX,
     OBSERVERS_MAX, QUORUM_CHECK_EVERY, ROUNDS_KEPT, ROUNDS_MIN,
 };
-use crate::input::AnswerSeen;
-use crate::switches::Switches;
-use crate::table::Port;
+use crate::interface::input::AnswerSeen;
+use crate::interface::table::Port;
+use crate::rules::switches::Switches;
 use crate::time::Happened;
 
 /// The maximum number of verifiers remembered per case: all observers, accusers and aggregators,
@@ -69,7 +68,7 @@ pub(crate) struct Check<'a> {
     pub(crate) answer: &'a AnswerSeen,
     /// The verifier's local health multiplier.
     pub(crate) health: u8,
-    /// Whether the node [owns](crate::world::World::owns) the address.
+    /// Whether the node [owns](crate::evidence::world::World::owns) the address.
     pub(crate) is_own_address: bool,
     pub(crate) switches: Switches,
 }

@@ -10,10 +10,10 @@ use crate::constants::{
     ALL_LEFT_SHARE, ALL_LEFT_WITHIN, GRADED_NODES_MIN, GRADED_SHARE, GRADED_WITHIN,
     QUORUM_CHECK_ERRORS, QUORUM_CHECK_FRESH, QUORUM_CHECK_NODES, WITNESSES_MIN, WITNESSES_WANTED,
 };
-use crate::input::SeenShare;
-use crate::node::NodeSeen;
-use crate::nodes::{Nodes, Slot};
-use crate::state::{Contact, Node};
+use crate::evidence::nodes::{Nodes, Slot};
+use crate::evidence::state::{Contact, Node};
+use crate::interface::input::SeenShare;
+use crate::interface::node::NodeSeen;
 use crate::time::Happened;
 
 /// Nodes and members. Bounded by [`crate::constants::NODES_MAX`],

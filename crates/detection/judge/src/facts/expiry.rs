@@ -2,30 +2,26 @@
 //!
 //! A live kubelet may report hourly, so its silence only makes it *overdue*. The leader then asks it.
 
+use std::time::Duration;
+
 use swimlet_protocol::Moment;
 
+use super::NodeRequest;
 use crate::constants::LAST_RESORT_LEAD;
-use crate::silence::{Awaited, Silence};
-use crate::state::Node;
+use crate::evidence::state::Node;
+use crate::facts::silence::Silence;
+use crate::facts::view::{Awaited, View};
 use crate::time::Happened;
-use crate::view::View;
-
-/// What shows that a kubelet has failed, besides the silence of the last resort.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ExpiryEvidence {
-    /// It left an accepted request unanswered, while other kubelets answered theirs.
-    IgnoredRequest,
-    /// It was seen to renew its Lease, and has missed two of those periods while others sent heartbeats.
-    MissedRenewals,
-    /// Nothing, so the node is not marked.
-    None,
-}
 
 /// A kubelet that has been silent for as long as the last resort waits.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Expiry {
     pub(crate) silence: Silence,
-    pub(crate) evidence: ExpiryEvidence,
+    /// Like those of [`super::Unanswered`], since the kubelet became overdue.
+    pub(crate) through_pod: Duration,
+    pub(crate) through_node: Option<NodeRequest>,
+    /// It was seen to renew its Lease, and has missed two of those periods while others sent heartbeats.
+    pub(crate) missed_renewals: bool,
 }
 
 impl View<'_> {
@@ -49,20 +45,12 @@ impl View<'_> {
         // A kubelet with a stuck pod worker lives on beside its open request.
         let is_outlived = |asked_at| node.has_outlived_request(asked_at);
         let pod_counts = !node.requests.open_since().is_some_and(is_outlived);
-        let evidence = if (pod_counts && self.full_wait_ended_since(node, overdue_since))
-            || through_node.is_some_and(|silence| self.outlasts_node_echoes(node, silence))
-        {
-            ExpiryEvidence::IgnoredRequest
-        } else if node.heartbeats.missed_two_observed_renewals(self.now)
-            && self.census.last_heartbeat.is_after(overdue_since)
-        {
-            ExpiryEvidence::MissedRenewals
-        } else {
-            ExpiryEvidence::None
-        };
         Some(Expiry {
             silence: self.silence(node, Awaited::LastResort, Moment::ORIGIN),
-            evidence,
+            through_pod: self.pod_request_age(node, overdue_since) * u32::from(pod_counts),
+            through_node: through_node.map(|silence| self.node_request(silence)),
+            missed_renewals: node.heartbeats.missed_two_observed_renewals(self.now)
+                && self.census.last_heartbeat.is_after(overdue_since),
         })
     }
 }

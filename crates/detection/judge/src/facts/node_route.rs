@@ -5,15 +5,14 @@
 
 use swimlet_protocol::Moment;
 
-use crate::constants::{NODE_CONTROL_LEAD, NODE_ECHO_WITHIN, RENEWAL_SEEN_WITHIN, STATUS_LOOP};
+use crate::constants::{NODE_ECHO_WITHIN, RENEWAL_SEEN_WITHIN, STATUS_LOOP};
+use crate::evidence::state::Node;
+use crate::evidence::suspicion::Suspicion;
 use crate::facts::Reachability;
-use crate::silence::{Awaited, Silence};
-use crate::state::Node;
-use crate::suspicion::Suspicion;
-use crate::table::Port;
+use crate::facts::silence::Silence;
+use crate::facts::view::{Awaited, View};
+use crate::interface::table::Port;
 use crate::time::Happened;
-use crate::view::View;
-use crate::wait::Wait;
 
 impl View<'_> {
     /// Whether requests through the Node are on, and nothing faster will show if its kubelet lives: a
@@ -64,33 +63,6 @@ impl View<'_> {
         let lost_at = lost_at.filter(|_| !node.control_plane);
         let resumes_at = lost_at.map(|at| at.min(since + STATUS_LOOP) + STATUS_LOOP);
         self.silence(node, Awaited::Answer, resumes_at.at_least(since))
-    }
-
-    /// From when a control request shows that the path worked during a silence.
-    pub(crate) fn node_control_due(&self, node: &Node, silence: Silence) -> Moment {
-        let wait = self.applicable_wait(node, Wait::Full).duration();
-        silence.began() + wait.saturating_sub(NODE_CONTROL_LEAD)
-    }
-
-    pub(super) fn node_wait_ended(&self, node: &Node) -> bool {
-        let silence = (node.node_request_since()).and_then(|at| self.node_silence(node, at));
-        silence.is_some_and(|silence| self.outlasts_node_echoes(node, silence))
-    }
-
-    /// Whether the rate limit has postponed the node's request, and its zone's sample is silent.
-    pub(super) fn node_sample_is_silent(&self, node: &Node) -> bool {
-        let asked_at = self.echoes.node_sample_unanswered(node);
-        let silence = asked_at.and_then(|at| self.node_silence(node, at));
-        silence.is_some_and(|silence| self.outlasts_node_echoes(node, silence))
-            && self.may_ask_through_node(node)
-            && node.node_requests.unproven_minor().is_none()
-    }
-
-    pub(super) fn outlasts_node_echoes(&self, node: &Node, silence: Silence) -> bool {
-        let echoes = &self.echoes.through_node;
-        let wait = self.applicable_wait(node, Wait::Full).duration();
-        silence.has_lasted(wait.max(2 * echoes.slowest()))
-            && echoes.settled_at() >= self.node_control_due(node, silence)
     }
 
     /// The time in which the Node has brought no echo, which is zero until it is asked. `None` if the pod

@@ -10,13 +10,13 @@ use swimlet_protocol::{MemberKey, Moment, Zone};
 use crate::constants::{
     ASK_AFTER, BEGAN_CONFIRMED_BY, ROUNDS_MIN, UNVERIFIABLE_AFTER, WITNESSES_MIN,
 };
-use crate::silence::{Awaited, Silence};
-use crate::state::{CutOff, Node};
-use crate::suspicion::{Findings, Round, Suspicion};
-use crate::table::{Agent, Heartbeats, Port};
+use crate::evidence::state::{CutOff, Node};
+use crate::evidence::suspicion::{Findings, Round, Suspicion};
+use crate::evidence::world::Host;
+use crate::facts::silence::Silence;
+use crate::facts::view::{Awaited, View};
+use crate::interface::table::{Agent, Heartbeats, Port};
 use crate::time::Happened;
-use crate::view::View;
-use crate::world::Host;
 
 /// The state of a node as its peers see it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -11,11 +11,11 @@ use crate::constants::{
     ASK_AFTER, ASK_AGAIN_AFTER, ASK_UNHEARD_AFTER, ASKED_WITHIN, ECHO_WITHIN, HEARD_WITHIN,
     PROOF_VALID, REPORT_DELAY_MAX, STATUS_LOOP,
 };
-use crate::silence::{Awaited, Silence};
-use crate::state::Node;
-use crate::suspicion::Suspicion;
+use crate::evidence::state::Node;
+use crate::evidence::suspicion::Suspicion;
+use crate::facts::silence::Silence;
+use crate::facts::view::{Awaited, View};
 use crate::time::{Happened, latest};
-use crate::view::View;
 
 /// A node's lack of proof of life. The leader asks such a node's kubelet for a heartbeat at once.
 #[derive(Clone, Copy, Debug)]

@@ -2,12 +2,13 @@ use swimlet_protocol::{MemberKey, NodeName};
 
 use super::*;
 use crate::WriteOutcome;
-use crate::api::Api;
-use crate::breakers::Breakers;
-use crate::echo_health::EchoHealth;
-use crate::leadership::Leadership;
-use crate::tests::{SILENCE, at, each_prevents, node, prompt_echo, queued, with};
-use crate::world::{Census, World};
+use crate::evidence::api::Api;
+use crate::evidence::breakers::Breakers;
+use crate::evidence::echo_health::EchoHealth;
+use crate::evidence::leadership::Leadership;
+use crate::evidence::world::{Census, World};
+use crate::rules::{self, Ruling};
+use crate::tests::{REFUSAL, SILENCE, TLS, at, each_prevents, node, prompt_echo, queued, with};
 
 /// One node and four healthy peers at 100 s. Other kubelets have echoed all the time.
 #[derive(Clone)]
@@ -104,4 +105,43 @@ fn the_host_of_this_aggregator_is_never_silent() {
     assert_eq!(seen(scene.facts()), (Reachability::Silent, false));
     scene.own_host = Some(scene.node.name().clone());
     assert_eq!(seen(scene.facts()), (Reachability::Unverifiable, true));
+}
+
+#[test]
+fn the_last_resort_marks_a_stopped_lease_only_while_other_kubelets_send_heartbeats() {
+    fn is_marked(scene: &Scene) -> bool {
+        let mut view = scene.view();
+        view.now = at(1_000);
+        rules::judge(&view.facts(&scene.node)).is_some_and(Ruling::is_mark)
+    }
+    let mut scene = Scene::new(|node| (0..=3).for_each(|count| node.read_lease(10 * count, count)));
+    scene.node.read_lease(1_000, 3);
+    scene.census.last_heartbeat = Some(at(1_000));
+    each_prevents(
+        &scene,
+        is_marked,
+        &[
+            |scene| scene.census.last_heartbeat = Some(at(30)),
+            |scene| scene.node.seen.agentless = true,
+        ],
+    );
+}
+
+/// A shared cause does not hold the dead kubelet of such a node.
+#[test]
+fn an_agent_counts_as_stopped_for_50_s_after_it_was_gone_together_with_its_kubelet() {
+    let mut scene = Scene::new(|node| node.verify(90, &[REFUSAL; 2]));
+    each_prevents(
+        &scene,
+        |scene| scene.facts().has_agent_stopped,
+        &[
+            |scene| scene.node.contact.hear(at(96)),
+            |scene| scene.node.verify(99, &[TLS]),
+        ],
+    );
+    scene.node.hear(at(100));
+    for (lost_at, has_stopped) in [(51, true), (50, false)] {
+        scene.node.lost_agent_and_kubelet_at = Some(at(lost_at));
+        assert_eq!(scene.facts().has_agent_stopped, has_stopped);
+    }
 }

@@ -1,15 +1,37 @@
-//! The one measure of time that the rules have. A silence counts only while a sign of life could have arrived.
-//!
-//! Only [`View::silence`] makes a [`Silence`], and the facts have no clock. No silence includes a stall of this
-//! process. Those that await the API server also exclude its outages.
+//! Read-only access to the evidence about the whole cluster, at one moment.
 
-use std::time::Duration;
+use swimlet_protocol::{Moment, NodeName};
 
-use swimlet_protocol::Moment;
-
-use crate::state::Node;
+use crate::evidence::api::Api;
+use crate::evidence::breakers::Breakers;
+use crate::evidence::echo_health::EchoHealth;
+use crate::evidence::leadership::Leadership;
+use crate::evidence::state::Node;
+use crate::evidence::suspicion::Suspicion;
+use crate::evidence::world::{Census, World};
+use crate::facts::silence::Silence;
+use crate::interface::mode::Mode;
+use crate::rules::switches::Switches;
 use crate::time::Happened;
-use crate::view::View;
+
+/// Everything besides a node's own evidence that its facts depend on.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct View<'a> {
+    pub(crate) now: Moment,
+    pub(crate) switches: Switches,
+    pub(crate) world: &'a World,
+    /// The Node that this aggregator runs on.
+    pub(crate) own_host: Option<&'a NodeName>,
+    pub(crate) census: &'a Census,
+    pub(crate) api: &'a Api,
+    pub(crate) echoes: &'a EchoHealth,
+    pub(crate) breakers: &'a Breakers,
+    pub(crate) leadership: &'a Leadership,
+    /// The end of this process's last pause, or its start. No evidence counts from before it.
+    pub(crate) running_since: Moment,
+    /// The mode of nodes without a policy, if observe mode sends no heartbeat requests.
+    pub(crate) mode_without_requests: Option<Mode>,
+}
 
 /// The sign of life that is missing. It decides which earlier time does not count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,51 +51,10 @@ pub(crate) enum Awaited {
     LastResort,
 }
 
-/// The part of a silence that counts as evidence. It lasts until now.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Silence {
-    began: Moment,
-    now: Moment,
-}
-
-impl Silence {
-    #[cfg(test)]
-    pub(crate) const fn between(began: Moment, now: Moment) -> Self {
-        Self { began, now }
-    }
-
-    pub(crate) const fn began(self) -> Moment {
-        self.began
-    }
-
-    pub(crate) fn length(self) -> Duration {
-        self.now.since(self.began)
-    }
-
-    pub(crate) fn has_lasted(self, time: Duration) -> bool {
-        self.length() >= time
-    }
-
-    /// The time in which both silences count.
-    pub(crate) fn intersection(self, other: Self) -> Self {
-        let began = self.began.max(other.began);
-        Self { began, ..self }
-    }
-
-    /// The time in which either counts.
-    pub(crate) fn union(self, other: Self) -> Self {
-        let began = self.began.min(other.began);
-        Self { began, ..self }
-    }
-}
-
 impl View<'_> {
     /// Returns the part that counts of a silence that began at `since`.
     pub(crate) fn silence(&self, node: &Node, awaited: Awaited, since: Moment) -> Silence {
-        Silence {
-            began: since.max(self.counts_from(node, awaited)),
-            now: self.now,
-        }
+        Silence::between(since.max(self.counts_from(node, awaited)), self.now)
     }
 
     /// Returns the earliest time from which the missing sign counts.
@@ -92,5 +73,27 @@ impl View<'_> {
             Awaited::OwnRequest => self.leadership.elected_at().at_least(api_works_since),
             Awaited::LastResort => node.after_heartbeats(node.heartbeats.quiet_since()),
         }
+    }
+
+    /// Whether this aggregator runs verification rounds for the case. A follower verifies only other
+    /// aggregators' hosts.
+    pub(crate) const fn verifies(&self, case: &Suspicion) -> bool {
+        self.switches.verification && (self.leadership.is_leader() || case.hosts_aggregator())
+    }
+
+    /// Whether this aggregator runs on the node. That host is up, whatever its peers find.
+    pub(crate) fn runs_on(&self, node: &Node) -> bool {
+        self.own_host == Some(node.name())
+    }
+
+    /// Whether most of the cluster has answered since `began`, and does now.
+    pub(crate) fn has_quorum_since(&self, began: Moment) -> bool {
+        self.census.has_quorum(self.after_list(began), self.now)
+    }
+
+    /// The time after which a node counts as newer than evidence from `began`. The nodes of the first
+    /// list never do.
+    pub(crate) fn after_list(&self, began: Moment) -> Moment {
+        began.max(self.api.listed_at().unwrap_or(self.now))
     }
 }

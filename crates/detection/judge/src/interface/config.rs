@@ -6,7 +6,7 @@ use std::time::Duration;
 use swimlet_protocol::MemberKey;
 
 use crate::constants;
-pub use crate::percent::{Percent, PercentError};
+pub use crate::interface::percent::Percent;
 
 /// The configuration of a [`crate::Judge`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,18 +15,21 @@ pub struct Config {
     pub profile: Profile,
     /// The key of the aggregator that owns this judge. That aggregator is also a verifier.
     pub me: MemberKey,
-    /// No longer used: the cluster has no limit on marked nodes besides those of its pools.
-    pub brake_share_max: Percent,
     /// How long after a failure began its Node is marked, for nodes without a [`crate::Policy`].
-    /// Pods do not wait for it.
+    /// Replicas do not wait for it.
     pub node_mark_delay: Duration,
+    /// Whether marked replicas are restored when their host returns.
+    pub restores_pods: bool,
+    /// The mode of nodes without a policy, if nodes in observe mode get no heartbeat requests. They are
+    /// then reported as early as enforce mode could mark them with requests.
+    pub mode_without_requests: Option<crate::Mode>,
 }
 
 /// A detection profile: the trade-off between detection time and the risk of false positives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Profile {
     /// A failure threshold of 4 s with one verification round per second; p50 detection is about
-    /// 5 s.
+    /// 5 s. Replicas leave sooner: see [`Self::for_delay`].
     #[default]
     Default,
     /// A failure threshold of 1 s with two verification rounds per second; p50 detection is about
@@ -50,16 +53,31 @@ impl Config {
         Self {
             profile: Profile::Default,
             me,
-            #[expect(deprecated, reason = "the unused field keeps its default")]
-            brake_share_max: constants::BRAKE_SHARE_MAX,
-            node_mark_delay: Duration::ZERO,
+            node_mark_delay: constants::DEFAULT_NODE_MARK_DELAY,
+            restores_pods: true,
+            mode_without_requests: None,
         }
+    }
+
+    /// The profile that times the first mark of a node without a policy.
+    pub(crate) const fn first_profile(&self) -> Profile {
+        self.profile.for_delay(self.node_mark_delay)
     }
 }
 
 impl Profile {
     /// Every profile, the fastest first.
     pub const ALL: [Self; 3] = [Self::Fast, Self::Default, Self::Cautious];
+
+    /// Returns the profile that times a node's first mark. With a node mark delay, that is the mark of its
+    /// replicas, which can be undone and so need not outwait a transient outage.
+    #[must_use]
+    pub const fn for_delay(self, node_mark_delay: Duration) -> Self {
+        match self {
+            Self::Default if !node_mark_delay.is_zero() => Self::Fast,
+            other => other,
+        }
+    }
 
     /// Returns the failure threshold: how long a node must be silent, measured from the earliest
     /// unanswered probe that two hosts confirm.

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use swimlet_protocol::{MemberKey, Moment, NodeName, Zone};
 
-use crate::node::{Lifecycle, ReadyCondition};
-use crate::table::{Agent, Heartbeats, Port};
-use crate::verdict::Rule;
+use crate::interface::node::{Lifecycle, ReadyCondition};
+use crate::interface::table::{Agent, Heartbeats, Port};
+use crate::interface::verdict::Rule;
 
 /// The evidence for a decision, used by the writer, in messages and by `explain`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,12 +58,8 @@ pub struct Witness {
 /// The reason that evidence is weak. Weak evidence counts only if the kubelet is silent too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Weakness {
-    /// All witnesses are in one zone, although the cluster has several. No longer produced.
-    OneZone,
     /// Only the agent's or only the kubelet's path had worked before, or the agent had left.
     OnePath,
-    /// No member has reached the node since this judge started. No longer produced.
-    NeverHeard,
     /// Several nodes failed within a minute, and this one's kubelet cannot be asked.
     ManyAtOnce,
     /// Another node that failed within the same minute has renewed its Lease since, so some nodes
@@ -71,10 +67,6 @@ pub enum Weakness {
     OthersLive,
     /// The node's kubelet has just reverted a mark.
     CameBack,
-    /// Kubelets have recently reverted two marks. No longer produced.
-    TakenBackLately,
-    /// Only two hosts are witnesses, because the others had no path to the node. No longer produced.
-    FewWitnesses,
 }
 
 impl Evidence {

@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use swimlet_protocol::Moment;
 
-use crate::evidence::{Evidence, Witness};
-use crate::node::NodeSeen;
-use crate::standing::Standing;
-use crate::table::Port;
-use crate::verdict::{Rule, Verdict};
+use crate::interface::account::Missing;
+use crate::interface::evidence::{Evidence, Witness};
+use crate::interface::node::NodeSeen;
+use crate::interface::output::PodOrder;
+use crate::interface::standing::Standing;
+use crate::interface::table::Port;
+use crate::interface::verdict::{Rule, Verdict};
 
 /// The judge's state and evidence for one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,8 +26,12 @@ pub struct Explanation {
     /// Whether this judge may mark nodes now: it leads, its initial wait is over and its Node cache
     /// is fresh.
     pub may_write: bool,
-    /// The node's current failure threshold, including flap damping.
-    pub persistence: Duration,
+    /// Whether the evidence for [`Verdict::Unreachable`] is complete and counts, whatever the Node's condition.
+    pub is_confirmed_unreachable: bool,
+    /// What is to become of the node's pods.
+    pub pod_order: PodOrder,
+    /// The failure threshold for what cannot be undone, such as the Node's mark without a delay.
+    pub node_threshold: Duration,
     /// The members whose probes of the agent fail, longest wait first. At most
     /// [`ACCUSERS_MAX`](crate::constants::ACCUSERS_MAX).
     pub accusers: Vec<Accusation>,
@@ -48,8 +54,8 @@ pub struct Found {
     pub rule: Rule,
     /// Whether the conditions for the verdict are met.
     pub ripe: bool,
-    /// Whether heartbeats must also have stopped for two heartbeat periods.
-    pub needs_silence: bool,
+    /// What a failure still needs; empty for any other verdict, and once it is ripe.
+    pub missing: Vec<Missing>,
     /// The evidence for the verdict.
     pub evidence: Evidence,
 }
@@ -91,14 +97,4 @@ pub struct OwnWord {
     pub kubelet_fails_since: Option<Moment>,
     /// The time since which the agent has reported that the API server is unreachable.
     pub api_fails_since: Option<Moment>,
-}
-
-impl Explanation {
-    /// Returns whether the evidence for [`Verdict::Unreachable`] is complete, and the judge may write.
-    #[must_use]
-    pub fn is_confirmed_unreachable(&self) -> bool {
-        let found = self.found.as_ref();
-        self.may_write
-            && found.is_some_and(|found| found.ripe && found.verdict == Verdict::Unreachable)
-    }
 }

@@ -1,13 +1,15 @@
 //! The judge's inputs.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use swimlet_protocol::frame::{AgentAnswer, Check, PortAnswer};
-use swimlet_protocol::{MemberKey, NodeName};
+use swimlet_protocol::{AgentAnswer, Check, MemberKey, NodeName, PortAnswer};
 
-use crate::node::{NodeRef, NodeSeen};
-use crate::regime::RegimeSeen;
-use crate::request::AgentPod;
+use crate::interface::node::{NodeRef, NodeSeen};
+use crate::interface::policy::Policy;
+use crate::interface::regime::RegimeSeen;
+use crate::interface::request::{AgentPod, Routes};
+use crate::interface::waiting_pods::WaitingPods;
 
 /// An input to the judge. Inputs carry ages instead of timestamps; the judge converts them to its
 /// own clock.
@@ -17,6 +19,34 @@ pub enum Input {
     Node(NodeSeen),
     /// The Node watch or a relist showed that a Node was deleted.
     NodeGone(NodeRef),
+    /// A Node's policy. One for an unknown Node is ignored, and a re-created Node starts without one.
+    ///
+    /// An open case continues under the new policy. A decision that is still queued at the writer is
+    /// withdrawn, and one that observe mode only reported is made again if the mode changes. A mark
+    /// that was written stays.
+    Policy {
+        /// The Node that the policy applies to.
+        node: NodeRef,
+        /// `None` restores the installation's default.
+        policy: Option<Policy>,
+    },
+    /// How a node's kubelet can be asked. Until then its agent pod counts as running, and its Node is not asked.
+    Routes {
+        /// The node whose kubelet is meant.
+        node: NodeName,
+        /// The routes as of the latest [`Input::Node`] or [`Input::AgentPod`].
+        routes: Routes,
+    },
+    /// The pods that delay their Node's mark; there are none until then. It also applies to delays that have begun.
+    WaitingPods(Arc<WaitingPods>),
+    /// A machine was off, which ends its node mark delay. That counts only if this judge leads and the
+    /// reading falls into the node's current silence; [`crate::Judge::is_proven_off`] tells.
+    ProvenOff {
+        /// The machine's Node.
+        node: NodeRef,
+        /// The age of the reading.
+        age: Duration,
+    },
     /// A list or relist finished: every existing Node has been sent.
     NodesListed,
     /// The health of the Node watch. The judge makes no decision while it is stale.
@@ -87,6 +117,8 @@ pub enum Input {
         /// return at this moment. Ignored for aggregators.
         heard_age: Option<Duration>,
     },
+    /// The mesh knows a process of this agent that it did not know before.
+    AgentStarted(MemberKey),
     /// The response to [`crate::Output::Observe`]: the observers of a member.
     Observers {
         /// The member whose observers were requested.
@@ -123,6 +155,16 @@ pub enum Input {
     /// A [`crate::Output::RequestHeartbeat`] was denied, timed out or did not raise the pod's
     /// generation. Success needs no input: the pod watch shows it.
     RequestFailed(NodeName),
+    /// Whether heartbeat requests wait to be sent. The judge then asks further suspects only as fast as
+    /// the API server accepts them.
+    RequestBacklog(bool),
+    /// The end of each [`crate::Output::RequestThroughNode`]. Success also shows in [`Input::Routes`].
+    NodeRequestEnded {
+        /// The Node that was to carry the request.
+        node: NodeRef,
+        /// Whether the request is known to be stored.
+        is_stored: bool,
+    },
     /// This Node is labelled as a control plane node, so an API server may fail with it. Sent after
     /// its [`Input::Node`].
     ControlPlaneNode(NodeRef),
@@ -136,6 +178,12 @@ pub enum Input {
     Api(ApiHealth),
     /// Whether this aggregator holds the election's Lease.
     Leadership(bool),
+    /// The host of the aggregator that holds the election's Lease, or `None` if it is unknown. A follower
+    /// then checks its quorum only while that host is silent.
+    LeaderHost(Option<NodeName>),
+    /// The controller manager's `--node-monitor-grace-period`; `None` if it is unknown. A marked node
+    /// counts towards its shared cause for that long, and the last resort waits it out.
+    InTreeGrace(Option<Duration>),
     /// Whether writes are paused by the `swimlet.dev/pause` annotation.
     Paused(bool),
     /// The cluster's heartbeat regime. Sent on each change; unknown until then.
@@ -168,20 +216,18 @@ pub enum Input {
         /// The length of the pause.
         missed: Duration,
     },
+    /// A full queue dropped a sign of life of this agent, so the evidence against its node restarts.
+    SignOfLifeDropped(MemberKey),
+    /// This process runs that late. For a while, the judge then verifies fewer cases in a second, evaluates
+    /// them less often, and begins fewer API calls at once.
+    Late(Duration),
+    /// The CPU time that this process spent on the last input and its outputs.
+    ///
+    /// The judge has no clock, so its own work would otherwise look like a pause: evaluating thousands of
+    /// dead nodes on a slow machine would invalidate the evidence against all of them, every time.
+    Worked(Duration),
     /// Time passed; call at [`crate::Judge::next_wake`].
     Wake,
-}
-
-impl Input {
-    /// Returns the node for which [`crate::Judge::set_routes`] must follow this input, if any.
-    #[must_use]
-    pub const fn rerouted_node(&self) -> Option<&NodeName> {
-        match self {
-            Self::Node(seen) => Some(&seen.node.name),
-            Self::AgentPod { node, .. } => Some(node),
-            _ => None,
-        }
-    }
 }
 
 /// The result of an observer's probes of a subject.
@@ -226,7 +272,7 @@ pub enum MemberChange {
     Gone,
 }
 
-/// One verifier's answer about one [`swimlet_protocol::frame::VerifySubject`].
+/// One verifier's answer about one [`swimlet_protocol::VerifySubject`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AnswerSeen {
     /// The agent that was asked about.
@@ -277,15 +323,19 @@ pub enum WriteOutcome {
     WouldWrite,
     /// The writer's live read showed a different Ready condition than the judge saw.
     Superseded,
+    /// The decision was withdrawn before its patch was sent: by the judge, a pause or a stall of this process.
+    Withdrawn,
+    /// The decision grew too old in the queue or during the live reads.
+    Late,
     /// The Node changed between read and write.
     Conflict,
     /// The Node was deleted, or re-created with a new UID.
     Gone,
     /// The write failed, or its outcome is unknown.
     Failed,
-    /// The node's pods are being marked, and its Node was left unchanged.
+    /// The node's replicas are being marked, and its Node was left unchanged.
     PodsOnly,
-    /// Only the pods would have been marked, but the aggregator is in observe mode.
+    /// Only the replicas would have been marked, but the aggregator is in observe mode.
     WouldMarkPods,
 }
 

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use crate::constants::OUTPUTS_MAX;
-use crate::output::{Notice, Output};
+use crate::interface::output::{Notice, Output};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Outbox {

@@ -1,22 +1,33 @@
 //! The judge's outputs: decisions, requests and notices.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use swimlet_protocol::frame::VerifySubject;
-use swimlet_protocol::{MemberKey, NodeName};
+use swimlet_protocol::{MemberKey, NodeName, VerifySubject};
 
-use crate::evidence::Evidence;
-use crate::input::SeenShare;
-use crate::node::NodeRef;
-use crate::request::HeartbeatRequest;
-use crate::verdict::{Rule, Verdict};
+use crate::interface::evidence::Evidence;
+use crate::interface::input::SeenShare;
+use crate::interface::node::NodeRef;
+use crate::interface::policy::Policy;
+use crate::interface::request::HeartbeatRequest;
+use crate::interface::verdict::{Rule, Verdict};
 
-/// An output of the judge. Only [`Output::Decide`] is a conclusion; the others request evidence or
-/// report something.
+/// An output of the judge. Only [`Output::Decide`] and [`Output::Pods`] are conclusions; the others
+/// request evidence or report something.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
     /// A verdict about a node changed. Boxed: evidence is large, and rare.
     Decide(Box<Decision>),
+    /// What is to become of a node's pods has changed. It is [`PodOrder::Leave`] until then.
+    Pods {
+        /// The node that runs the pods.
+        node: NodeRef,
+        /// The order, which replaces the previous one.
+        order: PodOrder,
+    },
+    /// The nodes that have an open case, or whose pods are to be marked. Sent on every tick while replicas may be marked or restored, so
+    /// its absence shows that the judge has stalled.
+    OpenCases(BTreeSet<NodeName>),
     /// Requests a member's observers. Answer with [`crate::Input::Observers`].
     Observe {
         /// The member whose observers are requested.
@@ -33,6 +44,11 @@ pub enum Output {
     ReadLease(NodeRef),
     /// Patch this agent pod. Report a failure with [`crate::Input::RequestFailed`].
     RequestHeartbeat(HeartbeatRequest),
+    /// Put a heartbeat request into this Node's status, and report the end with
+    /// [`crate::Input::NodeRequestEnded`]. At most [`crate::NODE_REQUESTS_AT_ONCE`] are open.
+    RequestThroughNode(NodeRef),
+    /// This control-plane node is suspected, or two hosts now find it silent. Leave its API server.
+    ApiHostSilent(NodeName),
     /// Ask this agent for the state of its proof check, if there is a link to it:
     /// [`crate::Input::Proof`].
     RequestProof(MemberKey),
@@ -47,6 +63,21 @@ pub enum Output {
     SilentHosts(Vec<NodeName>),
     /// A notice for operators.
     Notice(Notice),
+}
+
+/// What is to become of a node's pods. A pause, a hold and observe mode forbid every write all the same.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum PodOrder {
+    /// They are left to their kubelet and to Kubernetes.
+    #[default]
+    Leave,
+    /// The node has failed. Its replicas are to be NotReady once the writer has accepted a [`Decision`],
+    /// and all its pods while the Node is Unknown.
+    Mark,
+    /// They stay as they are, and the marked replicas may yet be restored.
+    Wait,
+    /// The host is back, so the replicas that this leader marked are to be Ready again.
+    Restore,
 }
 
 /// A verdict about one node, with its evidence.
@@ -68,9 +99,15 @@ pub struct Decision {
     pub evidence: Evidence,
     /// The rule that produced the verdict.
     pub rule: Rule,
-    /// What remains of the node mark delay. If it is set, only the node's pods are to be marked, and
+    /// What remains of the node mark delay. If it is set, only the node's replicas are to be marked, and
     /// the Node needs a later decision.
     pub node_mark_in: Option<Duration>,
+    /// The policy under which it was made; `None` stands for the installation's settings.
+    pub policy: Option<Policy>,
+    /// Whether it repeats a decision that was not applied, for a node that has lacked proof of life for the
+    /// grace period. The writer then tolerates a slow API server. The evidence itself may be younger,
+    /// because a kubelet can fail long before its host falls silent.
+    pub is_overdue: bool,
 }
 
 impl Decision {
@@ -86,7 +123,7 @@ impl Decision {
 pub struct Ask {
     /// The member to send the request to, which may be this aggregator.
     pub verifier: MemberKey,
-    /// The nodes and addresses to check, at most [`swimlet_protocol::frame::SUBJECTS_MAX`].
+    /// The nodes and addresses to check, at most [`swimlet_protocol::SUBJECTS_MAX`].
     pub subjects: Vec<VerifySubject>,
 }
 

@@ -3,27 +3,24 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::{Percent, Profile};
-use crate::mode::Mode;
+use crate::interface::config::{Percent, Profile};
+use crate::interface::mode::Mode;
 
 /// The settings that apply to one node, after selectors and defaults have been resolved.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Policy {
     /// Whether decisions about the node are enforced or only reported. The writer applies it.
     pub mode: Mode,
     /// The detection profile for the node.
     pub profile: Profile,
-    /// How long after a failure began the Node is marked. Pods do not wait for it.
+    /// How long after a failure began the Node is marked. Replicas do not wait for it.
     pub node_mark_delay: Duration,
-    /// The first of the node's [`Self::pools`]; `None` if there is no limit.
-    pub pool: Option<Pool>,
-    other_pools: Vec<Pool>,
+    /// Every pool that the node counts towards. The limit of each applies.
+    pub pools: Vec<Pool>,
 }
 
 /// A group of nodes that share a limit on marked nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Pool {
     /// Nodes whose policies have the same pool name are counted together.
     pub name: Arc<str>,
@@ -47,46 +44,26 @@ pub enum Limit {
 }
 
 impl Policy {
-    /// Creates a policy without a limit on marked nodes.
+    /// Creates a policy without a node mark delay or a limit on marked nodes.
     #[must_use]
     pub const fn new(mode: Mode, profile: Profile) -> Self {
         Self {
             mode,
             profile,
             node_mark_delay: Duration::ZERO,
-            pool: None,
-            other_pools: Vec::new(),
+            pools: Vec::new(),
         }
     }
 
-    /// Puts the node in the pool `name`, of which at most `max_marked` nodes are marked at once, and
-    /// in no other.
+    /// Adds the node to a pool, whose own mode is `mode`.
     #[must_use]
-    pub fn in_pool(mut self, name: &str, max_marked: Limit) -> Self {
-        self.pool = None;
-        self.other_pools.clear();
-        let mode = self.mode;
-        self.also_in_pool(name, max_marked, mode)
-    }
-
-    /// Adds the node to one more pool, whose own mode is `mode`. Every pool's limit applies.
-    #[must_use]
-    pub fn also_in_pool(mut self, name: &str, max_marked: Limit, mode: Mode) -> Self {
-        let pool = Pool {
+    pub fn in_pool(mut self, name: &str, max_marked: Limit, mode: Mode) -> Self {
+        self.pools.push(Pool {
             name: name.into(),
             max_marked,
             mode,
-        };
-        match self.pool {
-            None => self.pool = Some(pool),
-            Some(_) => self.other_pools.push(pool),
-        }
+        });
         self
-    }
-
-    /// Returns every pool that the node counts towards.
-    pub fn pools(&self) -> impl Iterator<Item = &Pool> {
-        self.pool.iter().chain(&self.other_pools)
     }
 }
 

@@ -38,7 +38,6 @@ pub struct HeartbeatRequest {
 
 /// The ways in which a node's kubelet can be asked, for [`crate::Judge::set_routes`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Routes {
     /// Whether the container of the [`AgentPod`] runs. If not, an image pull or a mount may keep a
     /// healthy kubelet from echoing.
@@ -49,21 +48,8 @@ pub struct Routes {
     pub kubelet_minor: Option<u8>,
 }
 
-impl Routes {
-    /// Returns the routes with these values.
-    #[must_use]
-    pub const fn new(agent_runs: bool, node: NodeRoute) -> Self {
-        Self {
-            agent_runs,
-            node,
-            kubelet_minor: None,
-        }
-    }
-}
-
 /// The state of heartbeat requests through a Node's status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum NodeRoute {
     /// A setting or the node's mode forbids them.
     Off,

@@ -1,6 +1,6 @@
 //! One sentence for each rule, for `explain`, the Ready condition and Events.
 
-use crate::verdict::Rule;
+use crate::interface::verdict::Rule;
 
 impl Rule {
     /// Describes what the rule has found, or why it suppresses a mark.
@@ -89,7 +89,6 @@ impl Rule {
                 "Marking is suppressed: newer evidence cancelled the decision before the Node was \
                  updated."
             }
-            // The rules that are no longer produced.
             _ => "Marking is suppressed.",
         }
     }

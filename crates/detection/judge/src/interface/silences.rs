@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use swimlet_protocol::{Moment, NodeName};
 
-use crate::config::Profile;
+use crate::interface::config::Profile;
 
 /// The longest silence that counts as a transient outage. The in-tree controller also detects
 /// longer ones (its grace period was 40 s, and is 50 s since 1.32), so they do not help in choosing
 /// a failure threshold.
-pub const SILENCE_MAX: Duration = Duration::from_secs(40);
+pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(40);
 
 /// Statistics of transient outages: silences that ended within [`SILENCE_MAX`]. Like the failure
 /// threshold, each is measured from the earliest unanswered probe that a second host confirms.

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use swimlet_protocol::{MemberKey, Moment};
 
-use crate::node::NodeRef;
-use crate::verdict::{Rule, Verdict};
+use crate::interface::account::Account;
+use crate::interface::node::NodeRef;
+use crate::interface::verdict::{Rule, Verdict};
 
 /// A node's current verdict and status.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +31,9 @@ pub struct Standing {
     pub heard: Option<Moment>,
     /// A human-readable summary of the node's state.
     pub summary: String,
-    /// What remains of the node mark delay, while only the node's pods are marked, or would be in
+    /// What is wrong with the node, what has been done, and what comes next.
+    pub account: Account,
+    /// What remains of the node mark delay, while only the node's replicas are marked, or would be in
     /// observe mode.
     pub node_mark_in: Option<Duration>,
 }

@@ -64,18 +64,12 @@ pub enum Rule {
     NoAgentEver,
     /// The quorum breaker: half or fewer of the nodes are seen alive.
     BrakeMinority,
-    /// Too many nodes would be marked. No longer produced.
-    BrakeShare,
     /// The zone-confirmation breaker: many nodes failed at once, and a zone has not confirmed it.
     BrakeGraded,
-    /// Most agents left gracefully within minutes, as in an uninstall. No longer produced.
-    BrakeCoveredByNone,
     /// The `swimlet.dev/hold` annotation.
     Hold,
     /// The `swimlet.dev/pause` annotation.
     Paused,
-    /// The Node is being removed. Only older releases report it.
-    BeingRemoved,
     /// The decision was superseded before it was written: by a heartbeat, by newer evidence, or
     /// because this process may no longer write.
     Overtaken,
@@ -185,12 +179,9 @@ impl Rule {
             Self::TooFewVerifiers => "TooFewVerifiers",
             Self::NoAgentEver => "NoAgentEver",
             Self::BrakeMinority => "BrakeMinority",
-            Self::BrakeShare => "BrakeShare",
             Self::BrakeGraded => "BrakeGraded",
-            Self::BrakeCoveredByNone => "BrakeCoveredByNone",
             Self::Hold => "Hold",
             Self::Paused => "Paused",
-            Self::BeingRemoved => "BeingRemoved",
             Self::Overtaken => "Overtaken",
             Self::NoPacketAndNoEcho => "NoPacketAndNoEcho",
             Self::NoEcho => "NoEcho",

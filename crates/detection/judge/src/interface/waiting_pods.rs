@@ -6,13 +6,11 @@ use std::time::Duration;
 
 use swimlet_protocol::NodeName;
 
-/// The least node mark delay of a node that runs such a pod. A Lease may be 10 s old when its node
-/// fails, so Kubernetes' grace period of 50 s never ends sooner than this.
-pub const WAITING_POD_DELAY: Duration = Duration::from_secs(40);
+/// The least node mark delay of a node that runs such a pod.
+pub const WAITING_POD_DELAY: Duration = crate::constants::DEFAULT_NODE_MARK_DELAY;
 
 /// The nodes that have a node mark delay of at least [`WAITING_POD_DELAY`] because of a pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum WaitingPods {
     /// These nodes, each with one such pod as `NAMESPACE/NAME`.
     Known(BTreeMap<NodeName, String>),
@@ -22,7 +20,6 @@ pub enum WaitingPods {
 
 /// Why one node has that delay. It displays as a phrase for operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum WaitingPod<'a> {
     /// This pod runs on it, as `NAMESPACE/NAME`.
     Named(&'a str),

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use swimlet_protocol::{Moment, NodeName};
 
-use crate::nodes::Nodes;
-use crate::state::Node;
+use crate::evidence::nodes::Nodes;
+use crate::evidence::state::Node;
 
 /// The least time between two reports, which bounds the cost of a flapping node. A report that is due
 /// sooner is postponed.
@@ -24,30 +24,27 @@ enum Silence {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ApiHosts {
     silent: BTreeMap<NodeName, Silence>,
-    report: Option<NodeName>,
     not_before: Moment,
 }
 
 impl ApiHosts {
-    pub(crate) fn update(&mut self, now: Moment, nodes: &Nodes) {
+    /// Returns the node to report, if any.
+    pub(crate) fn update(&mut self, now: Moment, nodes: &Nodes) -> Option<NodeName> {
         let hosts = nodes.values().filter(|node| node.control_plane);
         let silent: BTreeMap<_, _> = hosts
             .filter_map(|node| Some((node.name().clone(), silence(node)?)))
             .collect();
         let has_grown =
             |(name, silence): &(&NodeName, &Silence)| self.silent.get(*name) < Some(*silence);
-        if let Some((name, _)) = silent.iter().find(has_grown) {
+        let report = silent.iter().find(has_grown).map(|(name, _)| name.clone());
+        if report.is_some() {
             if now < self.not_before {
-                return;
+                return None;
             }
-            self.report = Some(name.clone());
             self.not_before = now + REPORT_GAP_MIN;
         }
         self.silent = silent;
-    }
-
-    pub(crate) const fn take_report(&mut self) -> Option<NodeName> {
-        self.report.take()
+        report
     }
 }
 

@@ -5,25 +5,15 @@
 
 use super::Judge;
 use crate::constants::IN_TREE_GRACE;
-use crate::evidence::Evidence;
+use crate::evidence::nodes::Slot;
+use crate::evidence::state::{Node, Write, WriteState};
 use crate::facts::{Facts, Reachability};
-use crate::nodes::Slot;
-use crate::output::{Decision, Notice, Output};
-use crate::rules::{Ruling, holds};
-use crate::state::{Node, Write, WriteState};
-use crate::verdict::{Rule, Verdict};
+use crate::interface::evidence::Evidence;
+use crate::interface::output::{Decision, Notice, Output};
+use crate::interface::verdict::{Rule, Verdict};
+use crate::rules::Ruling;
 
 impl Judge {
-    /// Returns whether this decision repeats one that was not applied, for a node that has lacked
-    /// proof of life for the grace period. The writer then tolerates a slow API server. The evidence
-    /// itself may be younger, because a kubelet can fail long before its host falls silent.
-    #[must_use]
-    pub fn is_overdue(&self, decision: &Decision) -> bool {
-        let node = self.world.nodes.get(&decision.node.name);
-        node.and_then(|node| node.marks.write())
-            .is_some_and(|write| write.episode == decision.episode && write.is_overdue)
-    }
-
     /// Emits a decision to mark the node.
     pub(super) fn decide(&mut self, slot: Slot, facts: &Facts, mark: Ruling) {
         let (now, node) = (self.now, &self.world.nodes[slot]);
@@ -31,9 +21,12 @@ impl Judge {
         // mistaken for its successor's.
         let episode = self.stats.decisions_written + 1;
         let evidence = self.evidence(node, facts, mark);
+        let had_grace = (facts.missing_proof)
+            .is_some_and(|missing_proof| missing_proof.silence.has_lasted(IN_TREE_GRACE));
         let decision = Decision {
+            is_overdue: had_grace && node.marks.write().is_some(),
             episode,
-            node_mark_in: holds::node_mark_delay(facts, mark, self.node_mark_delay(node)),
+            node_mark_in: self.node_mark_in(node, facts, mark),
             ..decision(node, (mark.verdict, mark.rule), evidence)
         };
         if !self.emit(slot, decision) {
@@ -45,15 +38,12 @@ impl Judge {
         if node.marks.pods().is_none() {
             self.breakers.pools.add_mark(node);
         }
-        let had_grace = (facts.missing_proof)
-            .is_some_and(|missing_proof| missing_proof.silence.has_lasted(IN_TREE_GRACE));
         node.marks.decide(Write {
             episode,
             verdict: mark.verdict,
             began: mark.silence.began(),
             at: now,
             state: WriteState::Pending,
-            is_overdue: had_grace && node.marks.write().is_some(),
         });
     }
 
@@ -148,6 +138,8 @@ fn decision(node: &Node, (verdict, rule): (Verdict, Rule), evidence: Evidence) -
         evidence,
         rule,
         node_mark_in: None,
+        policy: node.policy.as_deref().cloned(),
+        is_overdue: false,
     }
 }
 

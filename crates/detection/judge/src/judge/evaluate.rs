@@ -10,12 +10,12 @@ use crate::constants::{
     ECHO_WITHIN, HEARTBEAT_LOOK, LEASE_FRESH, LEASE_READ_INTERVAL, LEASE_READS_MAX,
     RENEWAL_SEEN_WITHIN,
 };
+use crate::evidence::nodes::Slot;
+use crate::evidence::state::Node;
 use crate::facts::Facts;
-use crate::nodes::Slot;
+use crate::interface::table::{Agent, Port};
+use crate::interface::verdict::Verdict;
 use crate::rules::{self, Basis, Ruling};
-use crate::state::Node;
-use crate::table::{Agent, Port};
-use crate::verdict::Verdict;
 
 /// The interval that reads a Lease only if no read is stored.
 const ONCE: Duration = Duration::MAX;
@@ -30,15 +30,17 @@ impl Judge {
         let ruling = rules::judge(&facts);
         self.reconsider(slot, &facts, ruling);
         self.review_pod_mark(slot, &facts, ruling);
-        let Some(ruling) = ruling else {
-            return self.read_lease(slot, ONCE);
-        };
-        self.watch_lease(slot, &facts, ruling);
-        if ruling.is_mark() {
-            self.try_to_mark(slot, &facts, ruling);
-        } else if ruling.is_due {
-            self.conclude(slot, &facts, ruling);
+        if let Some(ruling) = ruling {
+            self.watch_lease(slot, &facts, ruling);
+            if ruling.is_mark() {
+                self.try_to_mark(slot, &facts, ruling);
+            } else if ruling.is_due {
+                self.conclude(slot, &facts, ruling);
+            }
+        } else {
+            self.read_lease(slot, ONCE);
         }
+        self.order_pods(slot, &facts, ruling);
     }
 
     /// Evaluates every node with a queued decision, after a change that concerns all of them.
@@ -68,7 +70,9 @@ impl Judge {
 
     fn try_to_mark(&mut self, slot: Slot, facts: &Facts, mark: Ruling) {
         let gate = self.gate(&self.world.nodes[slot], facts, mark);
+        let awaits = self.awaited(&self.world.nodes[slot], facts, mark, gate);
         let node = &mut self.world.nodes[slot];
+        node.awaits = awaits;
         match gate {
             Gate::Open => self.decide(slot, facts, mark),
             Gate::Wait => {}
@@ -77,6 +81,8 @@ impl Judge {
                 self.read_lease(slot, LEASE_READ_INTERVAL);
                 self.publish(slot, (Verdict::Withheld, rule), facts, mark);
             }
+            // Among that many, the read before each Node's mark must do.
+            Gate::Delay if self.census.undecided > LEASE_READS_MAX => {}
             Gate::Delay => self.read_lease(slot, LEASE_READ_INTERVAL),
             Gate::AwaitQuorum => {
                 if let Some(case) = &mut node.case {
@@ -125,7 +131,7 @@ impl Judge {
         }
     }
 
-    /// The shortest interval that the node's case, its lack of proof or the last resort asks for.
+    /// The shortest interval that the node's case, its lack of proof, the last resort or its pods' order asks for.
     fn lease_interval(&self, node: &Node, facts: &Facts, ruling: Ruling) -> Option<Duration> {
         let for_case = if !heartbeats_matter(self.now, node, facts) {
             None
@@ -152,7 +158,8 @@ impl Judge {
         let is_quiet =
             node.can_become_unknown() && !node.seen.agentless && node.heartbeats.is_quiet(self.now);
         let for_last_resort = is_quiet.then_some(HEARTBEAT_LOOK);
-        [for_case, for_proof, for_last_resort]
+        let for_pods = (node.owes_revert(self.now)).then_some(LEASE_READ_INTERVAL);
+        [for_case, for_proof, for_last_resort, for_pods]
             .into_iter()
             .flatten()
             .min()

@@ -2,17 +2,17 @@
 
 use swimlet_protocol::{MemberKey, NodeName};
 
-use super::Judge;
-use crate::evidence::{Evidence, Witness};
-use crate::explain::{Accusation, Explanation, Found, OwnWord, Word};
+use super::{Judge, account};
+use crate::evidence::state::Node;
+use crate::evidence::suspicion::Suspicion;
+use crate::evidence::world::Host;
 use crate::facts::{Facts, Peers};
-use crate::rules::holds::{self, ChanceToObject, Quorum};
+use crate::interface::evidence::{Evidence, Witness};
+use crate::interface::explain::{Accusation, Explanation, Found, OwnWord, Word};
+use crate::interface::standing::Standing;
+use crate::interface::verdict::{Rule, Verdict};
+use crate::rules::holds::{self, Quorum};
 use crate::rules::{self, Basis, Ruling};
-use crate::standing::Standing;
-use crate::state::Node;
-use crate::suspicion::Suspicion;
-use crate::verdict::{Rule, Verdict};
-use crate::world::Host;
 
 impl Judge {
     /// Returns the judge's state and evidence for one node; `None` if no Node has that name.
@@ -24,16 +24,12 @@ impl Judge {
         Some(Explanation {
             standing: self.standing_of(node),
             seen: node.seen.clone(),
-            found: ruling.map(|ruling| Found {
-                verdict: ruling.verdict,
-                rule: ruling.rule,
-                ripe: ruling.is_due,
-                needs_silence: ruling.needs_silence(&facts),
-                evidence: self.evidence(node, &facts, ruling),
-            }),
+            found: ruling.map(|ruling| self.found(node, &facts, ruling)),
             withheld: ruling.and_then(|ruling| self.withheld_by(node, &facts, ruling)),
             may_write: self.may_write(node, &facts, ruling),
-            persistence: facts.threshold,
+            is_confirmed_unreachable: self.confirms_silent_host(node, &facts, ruling),
+            pod_order: node.pod_order,
+            node_threshold: self.node_threshold(node),
             accusers: self.accusations(node),
             words: self.verifier_results(node),
             heartbeat: node.heartbeats.last_heartbeat(),
@@ -46,14 +42,14 @@ impl Judge {
         })
     }
 
-    /// Returns whether the node's mark waits because its kubelet has had no chance to object.
-    #[must_use]
-    pub fn awaits_objection(&self, name: &NodeName) -> bool {
-        self.world.nodes.get(name).is_some_and(|node| {
-            let facts = self.view().facts(node);
-            let mark = rules::judge(&facts).filter(|mark| mark.is_due && would_change(node, *mark));
-            mark.is_some_and(|mark| holds::chance_to_object(&facts, mark) != ChanceToObject::Given)
-        })
+    fn found(&self, node: &Node, facts: &Facts, ruling: Ruling) -> Found {
+        Found {
+            verdict: ruling.verdict,
+            rule: ruling.rule,
+            ripe: ruling.is_due,
+            missing: account::missing(facts, ruling),
+            evidence: self.evidence(node, facts, ruling),
+        }
     }
 
     fn withheld_by(&self, node: &Node, facts: &Facts, ruling: Ruling) -> Option<Rule> {
@@ -67,16 +63,14 @@ impl Judge {
     }
 
     pub(super) fn standing_of(&self, node: &Node) -> Standing {
+        let facts = self.needs_attention(node).then(|| self.view().facts(node));
+        let found = facts.and_then(|facts| Some(self.found(node, &facts, rules::judge(&facts)?)));
         let mut summary = match node.last().verdict {
             Verdict::Alive if node.case.is_none() => "The agent responds.".to_owned(),
             Verdict::Alive => "Peers reported a failure, which is not confirmed.".to_owned(),
             Verdict::Unmonitored => "No agent has been seen on this node.".to_owned(),
             Verdict::Left => Rule::SaidGoodbye.sentence().to_owned(),
-            _ => {
-                let facts = self.view().facts(node);
-                let describe = |ruling| self.evidence(node, &facts, ruling).describe(ruling.rule);
-                rules::judge(&facts).map_or_else(String::new, describe)
-            }
+            _ => (found.as_ref()).map_or_else(String::new, |it| it.evidence.describe(it.rule)),
         };
         if let Some(mark) = node.marks.pods() {
             summary = format!("{} {summary}", self.describe_pod_mark(node, mark));
@@ -92,6 +86,7 @@ impl Judge {
             in_maintenance: node.seen.hold || node.seen.deleting || !node.seen.lifecycle.is_empty(),
             heard: node.contact.heard_at(),
             summary,
+            account: self.account(node, found.as_ref()),
             node_mark_in: node.marks.pods().map(|mark| self.delay_left(node, mark)),
         }
     }

@@ -3,22 +3,22 @@
 use swimlet_protocol::Moment;
 
 use super::Judge;
+use crate::asking::takeover::explains_disruption;
+use crate::asking::verifiers;
 use crate::constants::{IN_TREE_GRACE, RENEWAL_SEEN_WITHIN};
+use crate::evidence::state::{Node, Write, WriteState};
+use crate::facts::view::Awaited;
 use crate::facts::{Disruptions, Facts, Limits, Reachability};
+use crate::interface::table::Agent;
+use crate::interface::verdict::{Rule, Verdict};
 use crate::rules::holds::{self, ChanceToObject, Quorum};
 use crate::rules::{self, Ruling};
-use crate::silence::Awaited;
-use crate::state::{Node, Write, WriteState};
-use crate::table::Agent;
-use crate::takeover::explains_disruption;
 use crate::time::{Happened, latest};
-use crate::verdict::{Rule, Verdict};
-use crate::verifiers;
 
 /// What must happen before a failed node is marked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Gate {
-    /// Nothing: the node can be marked. While its node mark delay lasts, only its pods are.
+    /// Nothing: the node can be marked. While its node mark delay lasts, only its replicas are.
     Open,
     /// A wait has not ended yet.
     Wait,
@@ -26,7 +26,7 @@ pub(super) enum Gate {
     Unchanged,
     /// A circuit breaker, hold or pause suppresses the mark, and operators are notified.
     Suppress(Rule),
-    /// The pods are marked, and the Node's delay has not ended.
+    /// The replicas are marked, and the Node's delay has not ended.
     Delay,
     /// The quorum check must succeed first, or the kubelet must be silent.
     AwaitQuorum,
@@ -50,8 +50,7 @@ impl Judge {
         if let Some(rule) = self.suppressed_by(node, facts, &limits, mark) {
             return Gate::Suppress(rule);
         }
-        let delay = self.node_mark_delay(node);
-        if node.marks.is_marking_pods() && holds::node_mark_delay(facts, mark, delay).is_some() {
+        if node.marks.is_marking_pods() && self.node_mark_in(node, facts, mark).is_some() {
             return Gate::Delay;
         }
         if holds::quorum(facts, &limits, mark) == Quorum::Unconfirmed {

@@ -7,26 +7,23 @@
 
 use std::time::Duration;
 
-use swimlet_protocol::{MemberKey, Moment};
+use swimlet_protocol::MemberKey;
 
 use super::Judge;
-use crate::state::Node;
+use crate::evidence::state::Node;
 use crate::time::Happened;
 
 impl Judge {
-    /// Restarts the evidence against an agent's node, because one of its signs of life was dropped. Like
-    /// [`Self::handle`], it may produce outputs.
-    pub fn restart_evidence(&mut self, now: Moment, agent: MemberKey) {
-        self.step(now, None, |judge| {
-            let Some(slot) = judge.world.nodes.slot_by_key(agent) else {
-                return;
-            };
-            if judge.is_refuted(&judge.world.nodes[slot]) {
-                judge.world.nodes[slot].objections.refute_witnesses();
-            }
-            judge.world.nodes[slot].resume(judge.now, Duration::ZERO);
-            judge.evaluate_if_pending(slot);
-        });
+    /// Restarts the evidence against an agent's node.
+    pub(super) fn restart_evidence(&mut self, agent: MemberKey) {
+        let Some(slot) = self.world.nodes.slot_by_key(agent) else {
+            return;
+        };
+        if self.is_refuted(&self.world.nodes[slot]) {
+            self.world.nodes[slot].objections.refute_witnesses();
+        }
+        self.world.nodes[slot].resume(self.now, Duration::ZERO);
+        self.evaluate_if_pending(slot);
     }
 
     /// Restarts all evidence after a pause of this length.

@@ -1,58 +1,79 @@
-//! The time between the mark of a node's pods and the delayed mark of its Node.
+//! The time between the mark of a node's replicas and the delayed mark of its Node.
 //!
 //! The node does not count as marked meanwhile: peers verify it, its kubelet is asked for a
 //! heartbeat, and its Lease is read. The Node's mark is a new decision, under all the rules.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use swimlet_protocol::{Moment, NodeName};
 
 use super::Judge;
+use crate::constants::PROBE_PERIOD;
+use crate::evidence::nodes::Slot;
+use crate::evidence::state::{Node, PodMark, Write};
 use crate::facts::Facts;
-use crate::node::NodeRef;
-use crate::nodes::Slot;
-use crate::rules::Ruling;
-use crate::state::{Node, PodMark, Write};
+use crate::interface::verdict::Verdict::{AgentMissing, Alive, HeartbeatSilent, Unreachable};
+use crate::interface::waiting_pods::{WAITING_POD_DELAY, WaitingPod};
+use crate::rules::{self, Ruling, holds};
 use crate::time::Happened;
-use crate::verdict::Verdict::{AgentMissing, Alive, HeartbeatSilent, Unreachable};
-use crate::waiting_pods::{WAITING_POD_DELAY, WaitingPod, WaitingPods};
 
 impl Judge {
-    /// Returns whether pods may still be marked on the latest decision about this Node, although the
-    /// Node is not Unknown. After a `false`, the judge decides again before more pods are marked.
-    #[must_use]
-    pub fn confirms_pod_mark(&self, node: &NodeRef) -> bool {
-        let node = self.world.nodes.find(node);
-        node.is_some_and(|node| node.marks.is_marking_pods() || node.marks.pending().is_some())
-    }
-
-    /// Replaces the pods that delay their Node's mark; there are none until the first call. Like
-    /// [`Self::handle`], it may produce outputs. It also applies to delays that have begun.
-    pub fn set_waiting_pods(&mut self, now: Moment, pods: Arc<WaitingPods>) {
-        self.step(now, None, |judge| judge.waiting_pods = pods);
-    }
-
-    /// Returns why a pod gives this node a delay of at least [`WAITING_POD_DELAY`], if one does.
+    /// Returns why a pod lengthens this node's delay to [`WAITING_POD_DELAY`], if one does.
     #[must_use]
     pub fn waiting_pod(&self, node: &NodeName) -> Option<WaitingPod<'_>> {
-        self.waiting_pods.on(node)
+        let is_shorter = self.configured_delay(self.world.nodes.get(node)?) < WAITING_POD_DELAY;
+        self.waiting_pods.on(node).filter(|_| is_shorter)
     }
 
-    pub(super) fn node_mark_delay(&self, node: &Node) -> Duration {
-        if node.is_proven_off() {
-            return Duration::ZERO;
+    /// Returns what remains of the node's delay for this mark, if anything.
+    pub(super) fn node_mark_in(
+        &self,
+        node: &Node,
+        facts: &Facts,
+        mark: Ruling,
+    ) -> Option<Duration> {
+        let mut delay = self.node_mark_delay(node);
+        // Its kubelet has ended its pods, so the host's return would not bring them back.
+        if mark.verdict == Unreachable && rules::announced_shutdown(facts) {
+            delay = delay.min(self.node_threshold(node));
         }
+        // A process pause restarts the evidence. If it restarted the delay too, frequent ones would prevent the mark.
+        if let Some(pods) = node.marks.pods()
+            && (pods.decision.verdict, mark.verdict) == (Unreachable, Unreachable)
+        {
+            let served = mark.silence.began().since(delay_began(node, pods));
+            delay = delay.min(delay.saturating_sub(served).max(self.node_threshold(node)));
+        }
+        holds::node_mark_delay(facts, mark, delay)
+    }
+
+    /// The failure threshold for what cannot be undone. A delay does not shorten it.
+    pub(super) fn node_threshold(&self, node: &Node) -> Duration {
         let policy = node.policy.as_ref();
-        let configured = policy.map_or(self.config.node_mark_delay, |own| own.node_mark_delay);
-        match self.waiting_pod(&node.seen.node.name) {
-            Some(_) => configured.max(WAITING_POD_DELAY),
-            None => configured,
+        let profile = policy.map_or(self.config.profile, |own| own.profile);
+        node.threshold_in(profile, self.now)
+    }
+
+    fn configured_delay(&self, node: &Node) -> Duration {
+        let policy = node.policy.as_ref();
+        policy.map_or(self.config.node_mark_delay, |own| own.node_mark_delay)
+    }
+
+    fn node_mark_delay(&self, node: &Node) -> Duration {
+        let (configured, threshold) = (self.configured_delay(node), self.node_threshold(node));
+        if node.is_proven_off() {
+            Duration::ZERO
+        } else if self.waiting_pod(node.name()).is_some() {
+            WAITING_POD_DELAY
+        } else if threshold > node.threshold(self.now) {
+            configured.max(threshold)
+        } else {
+            configured
         }
     }
 
     pub(super) fn delay_left(&self, node: &Node, mark: PodMark) -> Duration {
-        (mark.decision.began + self.node_mark_delay(node)).since(self.now)
+        (delay_began(node, mark) + self.node_mark_delay(node)).since(self.now)
     }
 
     /// Returns a sentence for the node's summary.
@@ -62,9 +83,9 @@ impl Judge {
         if left > 0.0 {
             let pod = self.waiting_pod(&node.seen.node.name);
             let cause = pod.map(|pod| format!(" ({pod})")).unwrap_or_default();
-            format!("Only its pods {are} marked; the Node follows in {left} s{cause}.")
+            format!("Only its replicas {are} marked; the Node follows in {left} s{cause}.")
         } else {
-            format!("Only its pods {are} marked; the Node's delay has ended.")
+            format!("Only its replicas {are} marked; the Node's delay has ended.")
         }
     }
 
@@ -91,6 +112,13 @@ impl Judge {
             node.marks.stop_marking_pods();
         }
     }
+}
+
+/// When the delay began, as in [`holds::node_mark_delay`].
+fn delay_began(node: &Node, mark: PodMark) -> Moment {
+    let suspected_at = (node.suspected_at()).filter(|_| mark.decision.verdict == Unreachable);
+    let earliest = suspected_at.map(|at| at.before(PROBE_PERIOD));
+    earliest.at_least(mark.since)
 }
 
 /// Whether a heartbeat, a packet from a silent host or a new verdict refutes the mark.

@@ -1,36 +1,18 @@
 //! Setting and reading a node's policy.
 
-use swimlet_protocol::Moment;
-
 use super::Judge;
-use crate::node::NodeRef;
-use crate::policy::Policy;
-use crate::verdict::Rule;
+use crate::interface::node::NodeRef;
+use crate::interface::policy::Policy;
+use crate::interface::verdict::Rule;
 
 impl Judge {
-    /// Sets a node's policy; `None` restores the installation's default. Like [`Self::handle`], it
-    /// may produce outputs.
-    ///
-    /// Call it after the node's [`crate::Input::Node`]: an unknown Node is ignored, and a re-created
-    /// one starts without a policy. Repeating the current policy has no effect.
-    ///
-    /// An open case continues under the new policy. A decision that is still queued at the writer is
-    /// withdrawn, and one that observe mode only reported is made again if the mode changes. A mark
-    /// that was written stays.
-    pub fn set_policy(&mut self, now: Moment, node: &NodeRef, policy: Option<Policy>) {
-        self.step(now, None, |judge| judge.replace_policy(node, policy));
-    }
-
     /// Returns the policy that was set for a node; `None` if the installation's default applies.
-    ///
-    /// For a decision that [`Self::poll`] has just returned, this is the policy to apply to it: a
-    /// later change of policy withdraws the decision.
     #[must_use]
     pub fn policy(&self, node: &NodeRef) -> Option<&Policy> {
         self.world.nodes.find(node)?.policy.as_deref()
     }
 
-    fn replace_policy(&mut self, node: &NodeRef, policy: Option<Policy>) {
+    pub(super) fn on_policy(&mut self, node: &NodeRef, policy: Option<Policy>) {
         let Some(slot) = self.world.nodes.slot(node) else {
             return;
         };
@@ -40,7 +22,9 @@ impl Judge {
             return;
         }
         let mode_changed = old.map(|old| old.mode) != new.map(|new| new.mode);
-        node.profile = new.map_or(self.config.profile, |new| new.profile);
+        node.profile = new.map_or(self.config.first_profile(), |new| {
+            new.profile.for_delay(new.node_mark_delay)
+        });
         node.policy = policy.map(Box::new);
         for pool in node.pools() {
             self.breakers.pools.register(pool);

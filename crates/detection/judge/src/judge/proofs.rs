@@ -6,9 +6,9 @@ use swimlet_protocol::MemberKey;
 
 use super::Judge;
 use crate::constants::REPORT_INTERVAL;
-use crate::output::Output;
-use crate::self_checks::ProofCheck;
-use crate::shared_cause::Count;
+use crate::evidence::self_checks::ProofCheck;
+use crate::evidence::shared_cause::Count;
+use crate::interface::output::Output;
 
 impl Judge {
     pub(super) fn on_leases_suffice(&mut self, suffice: bool) {

@@ -4,10 +4,10 @@
 use swimlet_protocol::{Moment, NodeName};
 
 use super::Judge;
-use crate::node::NodeRef;
+use crate::evidence::state::{Node, PodMark};
+use crate::interface::node::NodeRef;
+use crate::interface::verdict::Verdict;
 use crate::rules;
-use crate::state::{Node, PodMark};
-use crate::verdict::Verdict;
 
 impl Judge {
     /// Returns the unreachable nodes whose pods are marked, and whose delay such proof would end.
@@ -24,19 +24,14 @@ impl Judge {
         self.world.nodes.values().filter(is_delayed).map(Node::name)
     }
 
-    /// Records that the node's machine was off at `read_at`. Like [`Self::handle`], it may produce
-    /// outputs. Returns false, and records nothing, unless this judge leads and the reading falls
-    /// into the node's current silence.
-    pub fn prove_off(&mut self, now: Moment, node: &NodeRef, read_at: Moment) -> bool {
-        let mut is_accepted = false;
-        self.step(now, None, |judge| {
-            is_accepted = judge.leadership.is_leader() && judge.is_unreachable_since(node, read_at);
-            if is_accepted && let Some(known) = judge.world.nodes.get_mut(&node.name) {
-                known.prove_off(read_at.min(judge.now));
-                judge.scheduler.tick_soon(judge.now);
-            }
-        });
-        is_accepted
+    pub(super) fn on_proven_off(&mut self, node: &NodeRef, read_at: Moment) {
+        if self.leadership.is_leader()
+            && self.is_unreachable_since(node, read_at)
+            && let Some(known) = self.world.nodes.get_mut(&node.name)
+        {
+            known.prove_off(read_at);
+            self.scheduler.tick_soon(self.now);
+        }
     }
 
     /// Returns whether the node's machine is proven off, and has shown no life since.

@@ -2,21 +2,20 @@
 
 use std::time::Duration;
 
-use swimlet_protocol::frame::{AgentAnswer, Check, SUBJECTS_MAX};
-use swimlet_protocol::{MemberKey, Moment, NodeName};
+use swimlet_protocol::{AgentAnswer, Check, MemberKey, Moment, NodeName, SUBJECTS_MAX};
 
 use super::Judge;
+use crate::asking::rounds::Request;
 use crate::constants::{
     AGGREGATORS_MAX, CLAIM_AGE_MAX, HEALTH_COUNTED_MAX, MEMBERS_MAX, OBSERVERS_MAX,
 };
-use crate::input::{AnswerSeen, Finding, MemberChange, SeenShare};
-use crate::nodes::Slot;
-use crate::output::Output;
-use crate::rounds::Request;
-use crate::state::Contact;
-use crate::suspicion::{self, Suspicion};
+use crate::evidence::nodes::Slot;
+use crate::evidence::state::Contact;
+use crate::evidence::suspicion::{self, Suspicion};
+use crate::evidence::world::Aggregator;
+use crate::interface::input::{AnswerSeen, Finding, MemberChange, SeenShare};
+use crate::interface::output::Output;
 use crate::time::Happened;
-use crate::world::Aggregator;
 
 /// How long after a graceful leave an earlier message from the agent may still arrive.
 const LEAVE_REORDERING: Duration = Duration::from_secs(1);

@@ -1,30 +1,19 @@
 //! The inputs and outputs of heartbeat requests through Nodes.
 
-use swimlet_protocol::{Moment, NodeName};
+use swimlet_protocol::NodeName;
 
 use super::Judge;
-use crate::node::NodeRef;
-use crate::node_requester;
-use crate::request::{RequestStatus, Routes};
-use crate::wait::Wait;
+use crate::asking::node_requester;
+use crate::interface::node::NodeRef;
+use crate::interface::request::{RequestStatus, Routes};
+use crate::rules::waits::Wait;
 
 impl Judge {
-    /// Sets how a node's kubelet can be asked. Like [`Self::handle`], it may produce outputs.
-    ///
-    /// Call it after each of the node's [`crate::Input::Node`] and [`crate::Input::AgentPod`], and when
-    /// its mode changes. Without it, every agent pod counts as running, and no Node is asked.
-    pub fn set_routes(&mut self, now: Moment, node: &NodeName, routes: Routes) {
-        self.step(now, None, |judge| judge.update_routes(node, routes));
-    }
-
-    /// Returns the next Node whose status is to carry a heartbeat request. Drain these with the outputs.
-    /// Success shows in [`Self::set_routes`]; report a failure with [`Self::fail_node_request`].
-    pub fn take_node_request(&mut self) -> Option<NodeRef> {
-        self.node_requester.take()
-    }
-
-    /// Reports that a request from [`Self::take_node_request`] is not known to be stored.
-    pub fn fail_node_request(&mut self, node: &NodeRef) {
+    pub(super) fn on_node_request_end(&mut self, node: &NodeRef, is_stored: bool) {
+        self.node_requester.end();
+        if is_stored {
+            return;
+        }
         self.requester.counters().failed += 1;
         if let Some(slot) = self.world.nodes.slot(node) {
             self.world.nodes[slot].node_requests.fail();
@@ -38,11 +27,11 @@ impl Judge {
         let node = self.world.nodes.get(node)?;
         let is_needed = !self.api.leases_suffice() || self.view().overdue_since(node).is_some();
         let is_on = node.node_requests.is_allowed() && is_needed;
-        let counts = || self.view().kubelet_is_silent(node, Wait::Full);
+        let counts = || self.view().unanswered(node).is_silent_by(Wait::Full);
         is_on.then(|| node.node_requests.status(counts()))
     }
 
-    fn update_routes(&mut self, name: &NodeName, routes: Routes) {
+    pub(super) fn on_routes(&mut self, name: &NodeName, routes: Routes) {
         let Some(slot) = self.world.nodes.slot_by_name(name) else {
             return;
         };

@@ -6,6 +6,7 @@ mod evaluation;
 mod explanations;
 mod inputs;
 mod mesh_reports;
+mod pod_orders;
 mod routes;
 mod takeover;
 mod tick;
@@ -15,17 +16,17 @@ use swimlet_protocol::MemberKey;
 
 use super::gate::Gate;
 use super::*;
+use crate::evidence::nodes::Slot;
+use crate::evidence::state::Contact;
+use crate::evidence::suspicion::Extent;
 use crate::facts::PodEcho;
 use crate::facts::{Facts, Reachability};
-use crate::nodes::Slot;
 use crate::rules::{self, Ruling};
-use crate::state::Contact;
-use crate::suspicion::Extent;
 use crate::tests::{
-    SILENCE, at, each_causes, each_prevents, node, prompt_echo, queued, secs, with,
+    SILENCE, at, each_causes, each_prevents, lasting, node, prompt_echo, queued, secs, with,
 };
 use crate::{
-    ApiHealth, Limit, Policy, Profile, ReadyStatus, Rule, Verdict, WatchHealth, WriteOutcome,
+    ApiHealth, Limit, Mode, Policy, Profile, ReadyStatus, Rule, Verdict, WatchHealth, WriteOutcome,
 };
 
 /// A leader at 100 s, one node with its facts, and the healthy nodes 1 to 4.
@@ -38,7 +39,11 @@ struct Scene {
 
 /// Nothing stands in the way of the node's mark.
 fn crash() -> Scene {
-    let mut judge = Judge::new(at(0), Config::new(MemberKey(99)));
+    let config = Config {
+        node_mark_delay: Duration::ZERO,
+        ..Config::new(MemberKey(99))
+    };
+    let mut judge = Judge::new(at(0), config);
     judge.config.node_mark_delay = secs(40);
     judge.leadership.set_leader(at(0), true);
     judge.api.finish_list(at(0));
@@ -106,6 +111,11 @@ impl Scene {
         self.judge.review_pod_mark(self.slot, &self.facts, ruling);
     }
 
+    fn order_pods(&mut self) {
+        let ruling = Some(self.ruling());
+        self.judge.order_pods(self.slot, &self.facts, ruling);
+    }
+
     fn complete(&mut self, verdict: Verdict, outcome: WriteOutcome) {
         self.node_mut().marks.decide(queued(verdict));
         self.node_mut().marks.complete(at(100), 1, outcome);
@@ -153,6 +163,32 @@ fn a_mark_that_is_due_skips_no_precondition() {
 }
 
 #[test]
+fn a_new_leader_waits_for_the_default_lease_of_a_host_that_has_long_been_silent() {
+    let mut scene = crash();
+    scene.node_mut().confirm(10);
+    scene.judge.leadership.set_leader(at(60), false);
+    scene.judge.leadership.set_leader(at(70), true);
+    each_prevents(
+        &scene,
+        |scene| scene.gate() == Gate::AwaitRenewal,
+        &[
+            |scene| scene.facts.kubelet.missed_renewal = true,
+            |scene| scene.node_mut().turn_lease_off(),
+        ],
+    );
+}
+
+#[test]
+fn a_short_delay_does_not_mark_the_node_before_its_failure_threshold() {
+    let mut scene = crash();
+    scene.judge.config.node_mark_delay = secs(1);
+    scene.node_mut().profile = scene.judge.config.first_profile();
+    (scene.facts.threshold, scene.facts.peers.silence) = (secs(1), lasting(2));
+    let left = (scene.judge).node_mark_in(scene.node(), &scene.facts, scene.ruling());
+    assert_eq!(left, Some(secs(2)));
+}
+
+#[test]
 fn a_refused_write_is_not_repeated_at_once_or_on_an_old_report() {
     let refused_at = |time| {
         let mut scene = crash();
@@ -182,7 +218,9 @@ fn a_leader_that_outlasts_its_hosts_silence_is_a_live_suspect() {
     let mut scene = with(&crash(), Scene::step_down);
     scene.judge.echoes.lose_api_server(at(110));
     let host = scene.node().name().clone();
-    scene.judge.set_leader_host(Some(host));
+    scene
+        .judge
+        .handle(at(100), crate::Input::LeaderHost(Some(host)));
     scene.judge.now = at(116);
     each_prevents(
         &scene,
@@ -192,7 +230,7 @@ fn a_leader_that_outlasts_its_hosts_silence_is_a_live_suspect() {
         },
         &[
             |scene| scene.judge.now = at(115),
-            |scene| scene.judge.set_leader_host(None),
+            |scene| scene.judge.handle(at(100), crate::Input::LeaderHost(None)),
             Scene::lose_api,
             |scene| {
                 scene.lose_api();
@@ -268,10 +306,9 @@ fn only_a_repeat_after_the_grace_period_tolerates_a_slow_api_server() {
     for (facts, had_grace) in [(Facts::crashed(), false), (Facts::cut_off_from_api(), true)] {
         let mut scene = Scene { facts, ..crash() };
         let first = decide(&mut scene);
-        assert!(!scene.judge.is_overdue(&first));
+        assert!(!first.is_overdue);
         let second = decide(&mut scene);
-        assert_eq!(scene.judge.is_overdue(&second), had_grace);
-        assert!(!scene.judge.is_overdue(&first));
+        assert_eq!(second.is_overdue, had_grace);
     }
 }
 
@@ -303,7 +340,11 @@ fn operators_hear_of_each_change_once() {
 
 #[test]
 fn no_further_pod_is_marked_on_a_forbidden_decision() {
-    let confirms = |scene: &Scene| scene.judge.confirms_pod_mark(&scene.node().seen.node);
+    let confirms = |scene: &Scene| {
+        let mut scene = scene.clone();
+        scene.order_pods();
+        scene.node().pod_order == crate::PodOrder::Mark
+    };
     each_causes(&crash(), confirms, &[Scene::decide, Scene::mark_pods]);
     let mut scene = with(&crash(), Scene::mark_pods);
     scene.node_mut().seen.hold = true;
@@ -336,9 +377,9 @@ fn a_pod_mark_ends_only_with_the_nodes_mark_or_a_sign_of_life() {
 fn proof_of_power_off_counts_only_within_a_silence_that_would_be_marked() {
     fn accepts(scene: &Scene, read_at: u64) -> bool {
         let (mut judge, node) = (scene.judge.clone(), &scene.node().seen.node);
-        let is_accepted = judge.prove_off(at(100), node, at(read_at));
-        assert_eq!(judge.is_proven_off(node), is_accepted);
-        is_accepted
+        let (proven, age) = (node.clone(), at(100).since(at(read_at)));
+        judge.handle(at(100), crate::Input::ProvenOff { node: proven, age });
+        judge.is_proven_off(node)
     }
     assert!(!accepts(&crash(), 95));
     each_prevents(
@@ -388,7 +429,11 @@ fn marked_nodes_keep_their_shared_cause_for_as_long_as_kubernetes_would_have_lef
             |scene| scene.judge.on_leases_suffice(true),
             |scene| (0..=3).for_each(|number| scene.peer(number).has_shared_a_cause = false),
             run_until_620_s,
-            |scene| scene.judge.set_in_tree_grace(Some(secs(60))),
+            |scene| {
+                scene
+                    .judge
+                    .handle(at(100), crate::Input::InTreeGrace(Some(secs(60))))
+            },
         ],
     );
     let restarted = with(&scene, |scene| {
@@ -482,12 +527,12 @@ fn a_few_failures_among_many_agents_are_no_shared_cause() {
 #[test]
 fn two_decisions_in_one_tick_cannot_exceed_a_pools_limit() {
     let mut scene = crash();
-    let policy = Policy::new(Mode::Enforce, Profile::Default).in_pool("pool", Limit::Count(1));
-    scene
-        .judge
-        .breakers
-        .pools
-        .register(policy.pool.as_ref().unwrap());
+    let policy = Policy::new(Mode::Enforce, Profile::Default).in_pool(
+        "pool",
+        Limit::Count(1),
+        Mode::Enforce,
+    );
+    scene.judge.breakers.pools.register(&policy.pools[0]);
     scene.node_mut().policy = Some(policy.clone().into());
     scene.peer(1).policy = Some(policy.into());
     let other = scene.peer(1).clone();

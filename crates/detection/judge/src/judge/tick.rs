@@ -5,22 +5,21 @@ use std::collections::BTreeMap;
 use swimlet_protocol::{Moment, Zone};
 
 use super::Judge;
+use crate::asking::requester;
+use crate::asking::takeover::leads_from_silent_host;
+use crate::asking::verifiers::rotate;
 use crate::constants::{
-    ASK_UNHEARD_AFTER, CONTROL_BURST, DIRECT_CHECK_INTERVAL, ECHO_WITHIN, FAST_ROUNDS_FOR,
-    FEW_CASES_MAX, HEARD_WITHIN, SEVERAL, TICK_IDLE, TICK_OPEN,
+    ANSWER_WITHIN, ASK_UNHEARD_AFTER, CONTROL_BURST, DIRECT_CHECK_INTERVAL, ECHO_WITHIN,
+    FAST_ROUNDS_FOR, FEW_CASES_MAX, HEARD_WITHIN, SEVERAL, TICK_IDLE, TICK_OPEN,
 };
-use crate::nodes::Slot;
-use crate::output::{Notice, Output};
-use crate::requester;
-use crate::silence::Awaited;
-use crate::state::Node;
-use crate::suspicion::{Extent, Suspicion};
-use crate::takeover::leads_from_silent_host;
+use crate::evidence::nodes::Slot;
+use crate::evidence::state::Node;
+use crate::evidence::suspicion::{Extent, Suspicion};
+use crate::facts::view::{Awaited, View};
+use crate::interface::output::{Notice, Output};
+use crate::interface::verdict::Verdict;
+use crate::rules::waits::Wait;
 use crate::time::Happened;
-use crate::verdict::Verdict;
-use crate::verifiers::rotate;
-use crate::view::View;
-use crate::wait::Wait;
 
 impl Judge {
     pub(super) fn tick(&mut self) {
@@ -32,8 +31,11 @@ impl Judge {
             .set_limit(self.now, self.world.nodes.len(), self.delay);
         self.confirm_silences();
         // Leaving an API server aborts slow writes. While it answers slowly, that would cost the lead.
-        if self.echoes.slowest(self.now).is_zero() && !self.leases.are_slow(self.now) {
-            self.api_hosts.update(self.now, &self.world.nodes);
+        if self.echoes.slowest(self.now).is_zero()
+            && !self.leases.are_slow(self.now)
+            && let Some(host) = self.api_hosts.update(self.now, &self.world.nodes)
+        {
+            self.outbox.push(Output::ApiHostSilent(host));
         }
         self.take_census();
         self.update_proofs();
@@ -43,6 +45,7 @@ impl Judge {
         for slot in &due {
             self.evaluate(*slot);
         }
+        self.report_open_cases();
         self.report_changes();
         let next = if is_backed_up {
             self.now + TICK_OPEN
@@ -65,6 +68,13 @@ impl Judge {
             self.suspect_unheard();
         }
         let reverts = self.reverts.take_notices(now);
+        for notice in &reverts {
+            if let Notice::TakenBack { node } = notice
+                && let Some(node) = self.world.nodes.get_mut(node)
+            {
+                node.taken_back_at = Some(now);
+            }
+        }
         self.announce(reverts);
         self.leases.renew_budget(now, &self.world.nodes);
         let orphans = self.orphans.take_notices(now, &self.world);
@@ -118,7 +128,7 @@ impl Judge {
             let is_objection = |at| at >= node.objections.voided_at();
             node.case.is_some()
                 && node.heartbeats.last_heartbeat().is_some_and(is_objection)
-                && view.kubelet_is_silent(node, Wait::Witness)
+                && view.unanswered(node).is_silent_by(Wait::Witness)
         });
         for slot in silent {
             self.world.nodes[slot].open_case(now).confirm(now);
@@ -203,9 +213,7 @@ impl Judge {
         self.rounds.expire(now);
         self.rounds.pace.renew(now);
         if (leader && self.census.open > 0) || self.takeover.has_suspects() {
-            for node in self.world.nodes.values_mut() {
-                node.expire_rounds(now);
-            }
+            self.expire_rounds();
             let plan = self.rounds.plan(&self.view(), self.delay);
             self.rounds
                 .start(now, &plan, &mut self.world.nodes, &mut self.outbox);
@@ -216,6 +224,20 @@ impl Judge {
         }
         let silent = self.takeover.silent_hosts(&self.view());
         self.takeover.report(silent, &mut self.outbox);
+    }
+
+    /// Expires the rounds of the undecided cases that have waited too long for their turn. A node whose
+    /// replicas are marked needs no recent rounds until its delay is about to end.
+    fn expire_rounds(&mut self) {
+        let needs_rounds = |node: &Node| {
+            let left = node.marks.pods().map(|mark| self.delay_left(node, mark));
+            node.case.is_some() && node.is_undecided() && left <= Some(ANSWER_WITHIN)
+        };
+        for slot in self.world.nodes.select_unsorted(needs_rounds) {
+            if let Some(case) = &mut self.world.nodes[slot].case {
+                case.expire_rounds(self.now);
+            }
+        }
     }
 
     /// Updates how far missing echoes can be trusted, and sends the heartbeat requests that are due.
@@ -333,9 +355,9 @@ fn next_deadline(view: &View<'_>) -> Moment {
     next
 }
 
-/// Whether the node's case may reach its failure threshold at any moment.
+/// Whether the node's case may reach its failure threshold, or its replicas be restored, at any moment.
 fn is_urgent(node: &Node, now: Moment) -> bool {
     let case = node.case.as_ref();
     let fast = case.is_some_and(|case| now.since(case.fast_since()) < FAST_ROUNDS_FOR);
-    fast && !node.is_marked() && !node.contact.has_left()
+    (fast && !node.is_marked() && !node.contact.has_left()) || node.restore.is_imminent(now)
 }

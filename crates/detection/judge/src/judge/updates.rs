@@ -6,16 +6,16 @@ use swimlet_protocol::NodeName;
 
 use super::Judge;
 use crate::constants::{ADDRESSES_MAX, ECHO_WITHIN, NODES_MAX};
-use crate::input::{ApiHealth, LeaseRead, WatchHealth, WriteOutcome};
-use crate::node::{NodeRef, NodeSeen, ReadyCondition, ReadyStatus};
-use crate::nodes::Slot;
-use crate::output::Notice;
-use crate::regime::RegimeSeen;
-use crate::request::AgentPod;
-use crate::state::{Node, Write, WriteState};
-use crate::suspicion::Suspicion;
+use crate::evidence::nodes::Slot;
+use crate::evidence::state::{Node, Write, WriteState};
+use crate::evidence::suspicion::Suspicion;
+use crate::interface::input::{ApiHealth, LeaseRead, WatchHealth, WriteOutcome};
+use crate::interface::node::{NodeRef, NodeSeen, ReadyCondition, ReadyStatus};
+use crate::interface::output::Notice;
+use crate::interface::regime::RegimeSeen;
+use crate::interface::request::AgentPod;
+use crate::interface::verdict::{Rule, Verdict};
 use crate::time::Happened;
-use crate::verdict::{Rule, Verdict};
 
 /// How a Ready condition differs from the previous one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +51,7 @@ impl Judge {
         self.world.discard_tls_answers(&seen);
         self.world.add_sockets(&seen);
         let name = seen.node.name.clone();
-        let node = Node::new(self.now, seen, contact, self.config.profile);
+        let node = Node::new(self.now, seen, contact, self.config.first_profile());
         let slot = self.world.nodes.insert(node);
         if let Some(pod) = self.requester.take_unplaced(&name) {
             self.on_agent_pod(name, Some(pod));
@@ -274,6 +274,8 @@ impl Judge {
             self.stats.episodes += 1;
         } else if let Some(WriteState::RetryAt(_)) = state {
             self.restart_verification(slot);
+        } else if outcome == WriteOutcome::PodsOnly && self.config.restores_pods {
+            self.world.nodes[slot].restore.record_mark();
         }
     }
 }

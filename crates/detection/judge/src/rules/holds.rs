@@ -3,16 +3,14 @@
 
 use std::time::Duration;
 
-use super::{Ruling, announced_shutdown, dead_kubelet_port, no_proof_of_life, silent_host};
-use crate::constants::{IN_TREE_GRACE, SHARED_CAUSE_HOLD_MAX};
-use crate::facts::{
-    Disruptions, Expiry, ExpiryEvidence, Facts, Limits, MissingProof, PodEcho, PodRequest, Silent,
-};
-use crate::silence::Silence;
-use crate::suspicion::Extent;
-use crate::switches::Off;
-use crate::verdict::{Rule, Verdict};
-use crate::wait::Wait;
+use super::waits::{Silent, Wait};
+use super::{Basis, Ruling, announced_shutdown, dead_kubelet_port, no_proof_of_life, silent_host};
+use crate::constants::{IN_TREE_GRACE, PROBE_PERIOD, SHARED_CAUSE_HOLD_MAX};
+use crate::evidence::suspicion::Extent;
+use crate::facts::silence::Silence;
+use crate::facts::{Disruptions, Expiry, Facts, Limits, MissingProof, PodEcho, PodRequest};
+use crate::interface::verdict::{Rule, Verdict};
+use crate::rules::switches::Off;
 
 /// Whether a kubelet could have refuted its node's witnesses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,10 +49,10 @@ pub(crate) fn chance_to_object(facts: &Facts, mark: Ruling) -> ChanceToObject {
         && time_to_object(failure) < Wait::Full.duration();
     // A hold, a pause or observe mode may have delayed the request through the Node.
     let node_wait_is_over = !kubelet.awaits_node_echo();
-    let is_unanswered = kubelet.echo == PodEcho::Overdue || kubelet.is_sample_unanswered;
+    let is_unanswered = kubelet.echo == PodEcho::Overdue || kubelet.is_sample_unanswered();
     if may_still_echo || kubelet.request == PodRequest::Pending {
         ChanceToObject::AwaitsEcho
-    } else if (is_unanswered && !kubelet.watch_may_be_stalled)
+    } else if (is_unanswered && !kubelet.unanswered.signs.watch_may_be_stalled)
         || kubelet.missed_renewal
         || (time_to_object(mark.silence) >= IN_TREE_GRACE && node_wait_is_over)
         || announced_shutdown(facts)
@@ -108,19 +106,26 @@ fn hold_or_pause(limits: &Limits) -> Option<Rule> {
 /// the last of these waits, so that a flapping quorum cannot postpone it for ever.
 pub(crate) fn stale_view(facts: &Facts, recent: Disruptions, ruling: Option<Ruling>) -> bool {
     let rests_on_quorum =
-        ruling.is_none_or(needs_quorum) && facts.kubelet.silent < Silent::ByBreakerWait;
+        ruling.is_none_or(needs_quorum) && facts.kubelet.silent() < Silent::ByBreakerWait;
     recent.stall
         || (recent.election_or_outage && !recent.node_explains_it)
         || (recent.lost_quorum && rests_on_quorum)
 }
 
-/// Keeps a brief outage from starting a failover: the Node waits until the failure is `delay` old, and
-/// its pods do not. Returns the time that remains, if any.
+/// Keeps a brief outage from doing what cannot be undone: the Node waits until the failure is `delay` old,
+/// and only its replicas do not. Returns the time that remains, if any.
 ///
 /// A host may fall silent long after its kubelet failed. The slower rules then date the failure, so
 /// that the delay does not make them slower.
+///
+/// Peers whose own paths are broken date a silence from the host's last packet, which may be 10 s too early.
+/// So it counts from at most one probe before its case was opened, after which verifiers would have ended it.
 pub(crate) fn node_mark_delay(facts: &Facts, mark: Ruling, delay: Duration) -> Option<Duration> {
-    let left = |mark: Ruling| delay.saturating_sub(mark.silence.length());
+    let left = |mark: Ruling| {
+        let case = facts.peers.suspected.filter(|_| mark.basis == Basis::Peers);
+        let at_most = case.map_or(Duration::MAX, |case| case.length() + PROBE_PERIOD);
+        delay.saturating_sub(mark.silence.length().min(at_most))
+    };
     let found_dead =
         dead_kubelet_port(facts).filter(|dead| dead.rule == Rule::AgentSaysKubeletFails);
     let marks = [Some(mark), no_proof_of_life(facts), found_dead];
@@ -145,8 +150,8 @@ fn shared_cause(facts: &Facts, limits: &Limits, mark: Ruling) -> bool {
     };
     let is_old =
         |missing_proof: MissingProof| missing_proof.silence.has_lasted(SHARED_CAUSE_HOLD_MAX);
-    let is_ignoring = |expiry: Expiry| expiry.evidence == ExpiryEvidence::IgnoredRequest;
-    let has_expired = (facts.kubelet.silent == Silent::ByRequest
+    let is_ignoring = |expiry: Expiry| facts.kubelet.has_ignored(expiry);
+    let has_expired = (facts.kubelet.silent() == Silent::ByRequest
         && facts.missing_proof.is_some_and(is_old))
         || facts.expiry.is_some_and(is_ignoring);
     limits.has_shared_cause && may_serve && !has_expired
@@ -210,7 +215,7 @@ fn lifts_breakers(facts: &Facts, limits: &Limits, mark: Ruling) -> bool {
         && mark.silence.has_lasted(Wait::Breaker.duration())
         && !limits.is_partitioned;
     has_shut_down
-        || (facts.kubelet.silent >= Silent::ByBreakerWait && mark.rule != Rule::HeartbeatExpired)
+        || (facts.kubelet.silent() >= Silent::ByBreakerWait && mark.rule != Rule::HeartbeatExpired)
 }
 
 #[cfg(test)]

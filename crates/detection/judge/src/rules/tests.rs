@@ -37,7 +37,7 @@ fn weak_evidence_marks_no_ready_node_whose_kubelet_may_live() {
         &weak(),
         is_marked,
         &[
-            |facts| facts.kubelet.silent = Silent::ByWitnessWait,
+            |facts| facts.kubelet.set_silent(Silent::ByWitnessWait),
             |facts| facts.status = Some(ReadyStatus::Unknown),
         ],
     );
@@ -46,14 +46,14 @@ fn weak_evidence_marks_no_ready_node_whose_kubelet_may_live() {
 #[test]
 fn a_mark_claims_a_missing_echo_only_after_a_request() {
     let mut facts = weak();
-    facts.kubelet.silent = Silent::ByWitnessWait;
+    facts.kubelet.set_silent(Silent::ByWitnessWait);
     facts.kubelet.has_open_request = false;
     each_causes(
         &facts,
         |facts| rule(facts) == Rule::NoPacketAndNoEcho,
         &[
             |facts| facts.kubelet.has_open_request = true,
-            |facts| facts.kubelet.is_sample_unanswered = true,
+            |facts| facts.kubelet.is_pod_sample_unanswered = true,
         ],
     );
 }
@@ -174,7 +174,7 @@ fn a_host_that_answers_needs_the_grace_period_and_a_silent_kubelet() {
             |facts| facts.missing_proof = None,
             |facts| facts.fail_until(99),
             |facts| facts.missing_proof_mut().failed_at = None,
-            |facts| facts.kubelet.silent = Silent::No,
+            |facts| facts.kubelet.set_silent(Silent::No),
         ],
     );
 }
@@ -207,7 +207,7 @@ fn a_silent_host_without_proof_gets_time_for_a_renewal_and_for_witnesses() {
         is_marked,
         &[
             |facts| facts.fail_until(99),
-            |facts| facts.kubelet.silent = Silent::No,
+            |facts| facts.kubelet.set_silent(Silent::No),
             |facts| facts.kubelet.has_open_request = false,
             |facts| facts.kubelet.no_heartbeat = lasting(10),
             |facts| facts.peers.is_verification_new = true,
@@ -239,7 +239,7 @@ fn no_witness_shortens_the_grace_period_only_without_any_sign_of_life() {
     facts.fail_until(85);
     facts.peers.reachability = Reachability::Unverifiable;
     facts.missing_proof_mut().host_answers = false;
-    facts.kubelet.silent = Silent::ByNoWitnessWait;
+    facts.kubelet.set_silent(Silent::ByNoWitnessWait);
     each_prevents(
         &facts,
         is_marked,
@@ -248,7 +248,7 @@ fn no_witness_shortens_the_grace_period_only_without_any_sign_of_life() {
             |facts| facts.peers.reachability = Reachability::Silent,
             |facts| facts.status = Some(ReadyStatus::False),
             |facts| facts.fail_until(84),
-            |facts| facts.kubelet.silent = Silent::ByBreakerWait,
+            |facts| facts.kubelet.set_silent(Silent::ByBreakerWait),
             |facts| facts.kubelet.no_heartbeat = lasting(10),
         ],
     );
@@ -257,7 +257,7 @@ fn no_witness_shortens_the_grace_period_only_without_any_sign_of_life() {
 #[test]
 fn a_dead_port_needs_the_grace_period_and_any_request_that_is_possible() {
     let mut facts = Facts::cut_off_from_api();
-    facts.kubelet.silent = Silent::No;
+    facts.kubelet.set_silent(Silent::No);
     facts.kubelet.first_try = lasting(46);
     facts.peers.hung = Some(since(50));
     each_prevents(

@@ -1,12 +1,11 @@
 //! A property test that sends random faults and inputs in random order.
 
 use proptest::prelude::{ProptestConfig, Strategy, any, prop, proptest};
-use swimlet_protocol::Role;
-use swimlet_protocol::frame::{AgentAnswer, Check, PortAnswer, SUBJECTS_MAX};
-use swimlet_verdict::{
+use swimlet_judge::{
     AnswerSeen, ApiHealth, Finding, Input, LeaseRead, MemberChange, Profile, WatchHealth,
     WriteOutcome,
 };
+use swimlet_protocol::{AgentAnswer, Check, PortAnswer, Role, SUBJECTS_MAX};
 
 use super::fake_cluster::{FakeCluster, Kubelet, key, secs};
 
@@ -154,7 +153,7 @@ proptest! {
         let unreachable = cluster
             .decisions
             .iter()
-            .any(|(_, decision)| decision.verdict == swimlet_verdict::Verdict::Unreachable);
+            .any(|(_, decision)| decision.verdict == swimlet_judge::Verdict::Unreachable);
         assert!(!unreachable, "{:?}", cluster.decisions);
     }
 }

@@ -1,7 +1,7 @@
 //! Crashed nodes are marked in time and with the right evidence.
 
+use swimlet_judge::{Input, LeaseRead, Profile, Rule, Verdict};
 use swimlet_protocol::{Moment, Role};
-use swimlet_verdict::{Input, LeaseRead, Profile, Rule, Verdict};
 
 use super::fake_cluster::{AgentState, FakeCluster, key, millis, node_name, secs};
 
@@ -51,7 +51,9 @@ fn queued_inputs_are_handled_after_a_tick_that_outlasts_its_gap() {
         cluster.kill("n5");
         let before = cluster.judge.stats().rounds;
         cluster.run_until(secs(60), |it| it.judge.stats().rounds > before);
-        cluster.judge.worked(millis(cpu));
+        cluster
+            .judge
+            .handle(cluster.now, Input::Worked(millis(cpu)));
         let (ended, gap) = (cluster.now + millis(wall), cpu.min(100));
         for elapsed in 0..gap {
             let (node, read) = (cluster.node_ref("n5"), LeaseRead::Failed);
@@ -111,8 +113,8 @@ fn a_decision_carries_its_evidence() {
 fn ready_before_mark(
     cluster: &FakeCluster,
     name: &str,
-    decision: &swimlet_verdict::Decision,
-) -> Option<swimlet_verdict::ReadyCondition> {
+    decision: &swimlet_judge::Decision,
+) -> Option<swimlet_judge::ReadyCondition> {
     let now = cluster.hosts[name].ready.as_ref().unwrap();
     let seen = decision.evidence.ready.clone().unwrap();
     assert_eq!(

@@ -1,17 +1,17 @@
 //! The node mark delay: pods are marked on the verdict, and the Node later.
 
-use swimlet_verdict::{Input, Limit, Mode, Policy, Profile, Rule, Verdict, WaitingPods};
+use swimlet_judge::{Input, Limit, Mode, PodOrder, Policy, Profile, Rule, Verdict, WaitingPods};
 
 use super::fake_cluster::{FakeCluster, node_name, secs};
 
-fn delayed(mode: Mode) -> Policy {
+pub(super) fn delayed(mode: Mode) -> Policy {
     let mut policy = Policy::new(mode, Profile::Default);
     policy.node_mark_delay = secs(40);
     policy
 }
 
 /// A cluster ten seconds after `n3` lost power.
-fn after_a_crash(mode: Mode) -> FakeCluster {
+pub(super) fn after_a_crash(mode: Mode) -> FakeCluster {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     cluster.set_policy("n3", Some(delayed(mode)));
     cluster.kill("n3");
@@ -26,7 +26,7 @@ fn pod_marks(cluster: &FakeCluster) -> usize {
 }
 
 fn may_mark_pods(cluster: &FakeCluster) -> bool {
-    cluster.judge.confirms_pod_mark(&cluster.node_ref("n3"))
+    cluster.order("n3") == PodOrder::Mark && cluster.is_ready("n3")
 }
 
 #[test]
@@ -34,7 +34,7 @@ fn the_node_is_marked_when_the_delay_ends() {
     let mut cluster = after_a_crash(Mode::Enforce);
     let standing = cluster.judge.standing(&node_name("n3")).unwrap();
     assert!((secs(30)..secs(32)).contains(&standing.node_mark_in.unwrap()));
-    assert!(standing.summary.starts_with("Only its pods are marked"));
+    assert!(standing.summary.starts_with("Only its replicas are marked"));
     cluster.run(secs(29));
     assert!(may_mark_pods(&cluster) && cluster.writes.is_empty());
     cluster.run(secs(4));
@@ -46,7 +46,7 @@ fn the_node_is_marked_when_the_delay_ends() {
 
 #[test]
 fn a_pause_a_stale_cache_or_a_lost_election_stops_the_pods_until_a_new_decision() {
-    use swimlet_verdict::WatchHealth::{Fresh, Stale};
+    use swimlet_judge::WatchHealth::{Fresh, Stale};
     for (stop, resume) in [
         (Input::Paused(true), Input::Paused(false)),
         (Input::NodeWatch(Stale), Input::NodeWatch(Fresh)),
@@ -97,7 +97,7 @@ fn a_second_outage_gets_a_new_mark_and_a_whole_delay() {
         .unwrap();
     assert_eq!(
         second.evidence.weakness,
-        Some(swimlet_verdict::Weakness::CameBack)
+        Some(swimlet_judge::Weakness::CameBack)
     );
     assert!(cluster.marked_after("n3", failed_at).unwrap() >= secs(40));
 }
@@ -117,7 +117,7 @@ fn a_new_policy_applies_during_the_delay() {
 fn marked_pods_count_towards_a_pool_limit() {
     let mut cluster = FakeCluster::of(40, &["a", "b", "c"], Profile::Default);
     for name in ["n3", "n4"] {
-        let policy = delayed(Mode::Enforce).in_pool("db", Limit::Count(1));
+        let policy = delayed(Mode::Enforce).in_pool("db", Limit::Count(1), Mode::Enforce);
         cluster.set_policy(name, Some(policy));
     }
     cluster.kill("n3");
@@ -150,7 +150,8 @@ fn a_waiting_pod_delays_only_its_own_node_and_shortens_no_delay() {
         assert_eq!(cluster.marks("n4"), [Verdict::Unreachable]);
         assert!(may_mark_pods(&cluster) && pod_marks(&cluster) == 1);
         let summary = cluster.judge.standing(&node_name("n3")).unwrap().summary;
-        assert!(summary.contains("the pod db/pg-1 waits"), "{summary}");
+        let names_the_pod = summary.contains("the pod db/pg-1 waits");
+        assert_eq!(names_the_pod, configured < 40, "{summary}");
         cluster.run(secs(40));
         let marked = cluster.marked_after("n3", failed_at).unwrap();
         assert!((secs(expected)..secs(expected + 3)).contains(&marked));
@@ -172,8 +173,7 @@ fn a_new_leader_keeps_the_delay_of_a_waiting_pod() {
 }
 
 fn prove_off(cluster: &mut FakeCluster, age_s: u64) -> bool {
-    let (now, node) = (cluster.now, cluster.node_ref("n3"));
-    cluster.judge.prove_off(now, &node, now.before(secs(age_s)))
+    cluster.prove_off(&cluster.node_ref("n3"), secs(age_s))
 }
 
 #[test]
@@ -182,11 +182,7 @@ fn proof_from_before_the_silence_or_about_another_node_is_refused() {
     assert!(!prove_off(&mut cluster, 12));
     let mut recreated = cluster.node_ref("n3");
     recreated.uid = "other".into();
-    assert!(
-        !cluster
-            .judge
-            .prove_off(cluster.now, &recreated, cluster.now)
-    );
+    assert!(!cluster.prove_off(&recreated, secs(0)));
     cluster.run(secs(20));
     assert!(cluster.writes.is_empty());
     let observed = after_a_crash(Mode::Observe);

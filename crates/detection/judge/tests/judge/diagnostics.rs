@@ -1,7 +1,6 @@
 //! Diagnostics: `explain`, the count of unreported nodes and the statistics of transient outages.
 
-use swimlet_verdict::table::Port;
-use swimlet_verdict::{ApiHealth, Input, Notice, Profile, Rule, Verdict, WatchHealth};
+use swimlet_judge::{ApiHealth, Input, Notice, Port, Profile, Rule, Verdict, WatchHealth};
 
 use super::fake_cluster::{FakeCluster, millis, node_name, secs};
 

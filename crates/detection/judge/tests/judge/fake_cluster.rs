@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use swimlet_protocol::frame::{AgentAnswer, Check, PortAnswer};
-use swimlet_protocol::{ClusterId, MemberKey, Moment, NodeName, Role, Zone};
-use swimlet_verdict::{
+use swimlet_judge::{
     AgentPod, AnswerSeen, Ask, Brakes, Config, Decision, Finding, HeartbeatRequest, Input, Judge,
-    LeaseRead, Lifecycle, MemberChange, Mode, NodeRef, NodeRoute, NodeSeen, Notice, Output, Policy,
-    Profile, ReadyCondition, ReadyStatus, Routes, Rule, Switches, Verdict, WatchHealth,
-    WriteOutcome,
+    LeaseRead, Lifecycle, MemberChange, Mode, NodeRef, NodeRoute, NodeSeen, Notice, Output,
+    PodOrder, Policy, Profile, ReadyCondition, ReadyStatus, Routes, Rule, Switches, Verdict,
+    WatchHealth, WriteOutcome,
+};
+use swimlet_protocol::{
+    AgentAnswer, Check, ClusterId, MemberKey, Moment, NodeName, PortAnswer, Role, Zone,
 };
 
 /// The resolution of virtual time.
@@ -54,6 +55,7 @@ pub(super) struct FakeHost {
     /// The kubelet sends no heartbeats, but its ports still respond.
     pub(super) heartbeats_stopped: bool,
     pub(super) reports_status: bool,
+    pub(super) reverts_marks: bool,
     /// The agent's self-check reports are lost.
     pub(super) reports_lost: bool,
     /// No observer probes the agent, as if all its observers had failed.
@@ -105,6 +107,7 @@ pub(super) struct FakeHost {
 
 /// The judge under test and its environment.
 pub(super) struct FakeCluster {
+    asked_nodes: std::collections::VecDeque<NodeRef>,
     pub(super) now: Moment,
     pub(super) judge: Judge,
     pub(super) hosts: BTreeMap<String, FakeHost>,
@@ -112,6 +115,7 @@ pub(super) struct FakeCluster {
     pub(super) aggregators: BTreeMap<String, Option<String>>,
     pub(super) decisions: Vec<(Moment, Decision)>,
     pub(super) notices: Vec<(Moment, Notice)>,
+    pub(super) orders: Vec<(Moment, NodeName, PodOrder)>,
     pub(super) outputs: Vec<Output>,
     pub(super) requests: Vec<HeartbeatRequest>,
     /// Whether new nodes get an agent pod.
@@ -224,8 +228,18 @@ impl FakeCluster {
         let requests = self.node_requests.as_mut().unwrap();
         requests.remove(name);
         requests.extend((route == NodeRoute::Requested).then(|| name.to_owned()));
-        let routes = Routes::new(true, route);
-        self.judge.set_routes(self.now, &node_name(name), routes);
+        let routes = Routes {
+            agent_runs: true,
+            node: route,
+            kubelet_minor: None,
+        };
+        self.judge.handle(
+            self.now,
+            Input::Routes {
+                node: node_name(name),
+                routes,
+            },
+        );
         self.feed(Input::Wake);
     }
 
@@ -261,6 +275,7 @@ impl FakeCluster {
         let mut cluster = Self::empty(Profile::Fast);
         let config = Config {
             profile: Profile::Fast,
+            node_mark_delay: Duration::ZERO,
             ..Config::new(key(Role::Aggregator, "agg-0"))
         };
         cluster.judge = Judge::with_switches(cluster.now, config, switches);
@@ -271,11 +286,29 @@ impl FakeCluster {
         cluster
     }
 
+    /// Nine nodes in three zones, with this [`Config::mode_without_requests`].
+    pub(super) fn without_requests_in(mode: Option<Mode>) -> Self {
+        let mut cluster = Self::empty(Profile::Default);
+        let config = Config {
+            node_mark_delay: Duration::ZERO,
+            mode_without_requests: mode,
+            ..Config::new(key(Role::Aggregator, "agg-0"))
+        };
+        cluster.judge = Judge::new(cluster.now, config);
+        for index in 0..9 {
+            cluster.add(&format!("n{index}"), ["a", "b", "c"][index % 3]);
+        }
+        cluster.warm_up();
+        cluster
+    }
+
+    /// Its Nodes are marked without a delay, unless they get a policy.
     pub(super) fn empty(profile: Profile) -> Self {
         let now = Moment::ORIGIN + secs(100_000);
         let me = key(Role::Aggregator, "agg-0");
         let config = Config {
             profile,
+            node_mark_delay: Duration::ZERO,
             ..Config::new(me)
         };
         Self {
@@ -287,6 +320,8 @@ impl FakeCluster {
                 .collect(),
             decisions: Vec::new(),
             notices: Vec::new(),
+            asked_nodes: std::collections::VecDeque::new(),
+            orders: Vec::new(),
             outputs: Vec::new(),
             requests: Vec::new(),
             has_pods: true,
@@ -335,6 +370,7 @@ impl FakeCluster {
                 reaches_api: true,
                 heartbeats_stopped: false,
                 reports_status: true,
+                reverts_marks: true,
                 reports_lost: false,
                 unobserved: false,
                 mesh_blocked: false,
@@ -463,15 +499,27 @@ impl FakeCluster {
     }
 
     pub(super) fn set_policy(&mut self, name: &str, policy: Option<Policy>) {
-        self.judge
-            .set_policy(self.now, &self.node_ref(name), policy);
+        let node = self.node_ref(name);
+        self.judge.handle(self.now, Input::Policy { node, policy });
         while let Some(output) = self.judge.poll() {
             self.perform(output);
         }
     }
 
-    pub(super) fn set_waiting_pods(&mut self, pods: swimlet_verdict::WaitingPods) {
-        self.judge.set_waiting_pods(self.now, pods.into());
+    /// Reports a reading of this age, and returns whether the node is then proven off.
+    pub(super) fn prove_off(&mut self, node: &NodeRef, age: Duration) -> bool {
+        self.judge.handle(
+            self.now,
+            Input::ProvenOff {
+                node: node.clone(),
+                age,
+            },
+        );
+        self.judge.is_proven_off(node)
+    }
+
+    pub(super) fn set_waiting_pods(&mut self, pods: swimlet_judge::WaitingPods) {
+        self.judge.handle(self.now, Input::WaitingPods(pods.into()));
         while let Some(output) = self.judge.poll() {
             self.perform(output);
         }
@@ -504,6 +552,12 @@ impl FakeCluster {
 
     pub(super) fn verdict(&self, name: &str) -> Verdict {
         self.judge.standing(&node_name(name)).unwrap().verdict
+    }
+
+    /// The latest order for a node's pods.
+    pub(super) fn order(&self, name: &str) -> PodOrder {
+        let latest = self.orders.iter().rfind(|it| it.1.as_str() == name);
+        latest.map_or(PodOrder::Leave, |it| it.2)
     }
 
     pub(super) fn brakes(&self) -> Brakes {
@@ -552,12 +606,13 @@ impl FakeCluster {
             if self.judge.next_wake().is_some_and(|at| at <= self.now) {
                 self.feed(Input::Wake);
             }
-            while let Some(node) = self.judge.take_node_request() {
-                if self.api_works && !self.denies_requests && !self.denies_node_requests {
+            while let Some(node) = self.asked_nodes.pop_front() {
+                let is_stored =
+                    self.api_works && !self.denies_requests && !self.denies_node_requests;
+                if is_stored {
                     self.set_node_request(node.name.as_str(), NodeRoute::Requested);
-                } else {
-                    self.judge.fail_node_request(&node);
                 }
+                self.feed(Input::NodeRequestEnded { node, is_stored });
             }
             let now = self.now;
             while let Some(due) = self.write_queue.values().find(|(at, _)| *at <= now) {
@@ -638,10 +693,13 @@ impl FakeCluster {
             Output::RequestHeartbeat(request) => self.request(request),
             Output::ReadLease(node) => self.read_lease(node),
             Output::Notice(notice) => self.notices.push((self.now, notice)),
-            other
-            @ (Output::StepDown { .. } | Output::SilentHosts(_) | Output::RequestProof(_)) => {
-                self.outputs.push(other)
-            }
+            Output::Pods { node, order } => self.orders.push((self.now, node.name, order)),
+            Output::RequestThroughNode(node) => self.asked_nodes.push_back(node),
+            other @ (Output::OpenCases(_)
+            | Output::ApiHostSilent(_)
+            | Output::StepDown { .. }
+            | Output::SilentHosts(_)
+            | Output::RequestProof(_)) => self.outputs.push(other),
         }
     }
 
@@ -883,7 +941,7 @@ impl FakeCluster {
         let renews = self.is_due(host.lease_duration / 4, host.phase);
         let syncs_status = self.is_due(secs(10), host.phase + secs(3));
         let reports = host.reports_status && self.is_due(secs(300), host.phase * 30);
-        let is_marked = host.unknown_since.is_some();
+        let is_marked = host.unknown_since.is_some() && host.reverts_marks;
         let host = self.host(name);
         if renews {
             host.lease = host.lease.map(|lease| lease + 1);

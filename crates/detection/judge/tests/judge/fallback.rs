@@ -1,6 +1,6 @@
 //! The heartbeat fallback for nodes that peers cannot check, in each regime.
 
-use swimlet_verdict::{
+use swimlet_judge::{
     ApiHealth, Input, Notice, Profile, ReadyStatus, Regime, RegimeSeen, Rule, Verdict, WatchHealth,
     WriteOutcome,
 };

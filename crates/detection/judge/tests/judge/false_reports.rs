@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use swimlet_judge::{Finding, Input, Notice, Profile, Rule, Verdict};
 use swimlet_protocol::Role;
-use swimlet_verdict::{Finding, Input, Notice, Profile, Rule, Verdict};
 
 use super::fake_cluster::{AgentState, FakeCluster, key, millis, secs};
 

@@ -1,6 +1,6 @@
 //! What invalidates evidence: a status report, a new UID or a rejected write.
 
-use swimlet_verdict::{Input, Profile, ReadyStatus, Rule, Verdict, WriteOutcome};
+use swimlet_judge::{Input, Profile, ReadyStatus, Rule, Verdict, WriteOutcome};
 
 use super::fake_cluster::{FakeCluster, secs};
 
@@ -239,7 +239,7 @@ fn a_reverted_mark_of_a_previous_leader_is_not_repeated() {
     }
     cluster.feed(Input::Member {
         key: super::fake_cluster::key(swimlet_protocol::Role::Agent, "n3"),
-        change: swimlet_verdict::MemberChange::Joined,
+        change: swimlet_judge::MemberChange::Joined,
         aggregator: false,
         host: None,
         heard_age: Some(secs(30)),

@@ -1,7 +1,7 @@
 //! Agent and kubelet failures on a live host. None is marked sooner than by the in-tree controller.
 
-use swimlet_protocol::frame::Check;
-use swimlet_verdict::{Notice, Profile, Rule, Verdict, WriteOutcome};
+use swimlet_judge::{Notice, Profile, Rule, Verdict, WriteOutcome};
+use swimlet_protocol::Check;
 
 use super::fake_cluster::{AgentState, FakeCluster, Kubelet, secs};
 
@@ -176,5 +176,5 @@ fn a_repeated_decision_keeps_the_true_age_of_its_evidence() {
     for (at, decision) in &marks {
         assert_eq!(decision.evidence.stood, at.since(decision.evidence.began));
     }
-    assert!(cluster.judge.is_overdue(&marks.last().unwrap().1));
+    assert!(marks.last().unwrap().1.is_overdue);
 }

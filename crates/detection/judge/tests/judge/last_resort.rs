@@ -3,8 +3,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use swimlet_protocol::frame::Check;
-use swimlet_verdict::{ApiHealth, Input, Profile, ReadyStatus, Rule, Verdict};
+use swimlet_judge::{ApiHealth, Input, Profile, ReadyStatus, Rule, Verdict};
+use swimlet_protocol::Check;
 
 use super::fake_cluster::{AgentState, FakeCluster, FakeHost, node_name, secs};
 
@@ -200,7 +200,9 @@ fn the_renewals_of_a_quiet_node_are_seen_during_a_hold() {
 #[test]
 fn a_longer_grace_period_comes_first() {
     let mut cluster = cluster(renamed);
-    cluster.judge.set_in_tree_grace(Some(secs(1800)));
+    cluster
+        .judge
+        .handle(cluster.now, Input::InTreeGrace(Some(secs(1800))));
     let after = time_to_mark(&mut cluster);
     assert!((secs(1800)..secs(2400)).contains(&after), "{after:?}");
 }

@@ -1,10 +1,10 @@
 //! Leader changes, API outages, operator pauses and holds.
 
-use swimlet_protocol::Role;
-use swimlet_verdict::{
+use swimlet_judge::{
     ApiHealth, Brake, Input, Notice, Profile, ReadyStatus, Rule, StepDownReason, Verdict,
     WatchHealth,
 };
+use swimlet_protocol::Role;
 
 use super::fake_cluster::{FakeCluster, key, millis, node_name, secs};
 
@@ -129,7 +129,7 @@ fn follower() -> FakeCluster {
 
 fn silent_hosts(cluster: &FakeCluster) -> Vec<Vec<String>> {
     let lists = cluster.outputs.iter().filter_map(|output| match output {
-        swimlet_verdict::Output::SilentHosts(hosts) => {
+        swimlet_judge::Output::SilentHosts(hosts) => {
             Some(hosts.iter().map(ToString::to_string).collect())
         }
         _ => None,
@@ -203,7 +203,7 @@ fn an_isolated_leader_steps_down_once() {
         .filter(|output| {
             matches!(
                 output,
-                swimlet_verdict::Output::StepDown {
+                swimlet_judge::Output::StepDown {
                     reason: StepDownReason::Isolated { .. }
                 }
             )
@@ -295,7 +295,10 @@ fn only_a_silent_control_plane_node_is_reported_to_the_client_and_at_most_twice(
             cluster.kill(name);
             let each_second = (1..=120).filter_map(|second| {
                 cluster.run(secs(1));
-                Some((second, cluster.judge.take_silent_api_host()?))
+                cluster.outputs.drain(..).find_map(|output| match output {
+                    swimlet_judge::Output::ApiHostSilent(host) => Some((second, host)),
+                    _ => None,
+                })
             });
             each_second.collect::<Vec<_>>()
         };

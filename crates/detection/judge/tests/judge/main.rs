@@ -8,6 +8,7 @@
     reason = "test helpers may panic"
 )]
 
+mod account;
 mod chaos;
 mod crash;
 mod delay;
@@ -22,6 +23,7 @@ mod leader;
 mod mass_failure;
 mod membership;
 mod objection;
+mod pod_orders;
 mod policy;
 mod process_pause;
 mod proof;

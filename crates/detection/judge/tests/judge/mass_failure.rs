@@ -4,9 +4,8 @@ use std::net::IpAddr;
 use std::ops::Range;
 use std::time::Duration;
 
-use swimlet_protocol::Role;
-use swimlet_protocol::frame::Check;
-use swimlet_verdict::{Brake, Input, Notice, Profile, Rule, Verdict};
+use swimlet_judge::{Brake, Input, Notice, Output, Profile, Rule, Verdict};
+use swimlet_protocol::{Check, Role};
 
 use super::fake_cluster::{AgentState, FakeCluster, key, millis, secs};
 
@@ -130,13 +129,9 @@ fn simultaneous_failures_in_a_single_zone_are_marked_after_heartbeats_stop() {
         .map(|(at, ..)| at.since(failed_at))
         .min();
     assert!(fastest >= Some(secs(20)), "{fastest:?}");
-    assert!(
-        cluster
-            .decisions
-            .iter()
-            .any(|(_, decision)| decision.evidence.weakness
-                == Some(swimlet_verdict::Weakness::ManyAtOnce))
-    );
+    assert!(cluster.decisions.iter().any(
+        |(_, decision)| decision.evidence.weakness == Some(swimlet_judge::Weakness::ManyAtOnce)
+    ));
 }
 
 /// A failover would only lose time.
@@ -154,6 +149,7 @@ fn a_leader_stays_if_no_other_aggregator_sees_more() {
         }
         cluster.run(secs(1));
     }
+    (cluster.outputs).retain(|output| !matches!(output, Output::OpenCases(_)));
     assert!(cluster.outputs.is_empty(), "{:?}", cluster.outputs);
     assert_eq!(cluster.writes.len(), 20);
 }
@@ -289,7 +285,7 @@ fn nodes_that_fail_one_by_one_are_marked_even_after_the_quorum_is_lost() {
     assert!(
         withheld
             .iter()
-            .all(|rule| matches!(rule, Rule::BrakeMinority | Rule::BrakeShare))
+            .all(|rule| matches!(rule, Rule::BrakeMinority))
     );
 }
 
@@ -322,9 +318,9 @@ fn a_mass_failure_needs_a_witness_in_every_other_zone() {
 /// An empty cluster in which only zone confirmation holds back many nodes that cannot be asked.
 fn without_many_at_once() -> FakeCluster {
     let mut cluster = FakeCluster::empty(Profile::Default);
-    let config = swimlet_verdict::Config::new(key(Role::Aggregator, "agg-0"));
-    let switches = swimlet_verdict::Switches::default().without(swimlet_verdict::Off::ManyAtOnce);
-    cluster.judge = swimlet_verdict::Judge::with_switches(cluster.now, config, switches);
+    let config = swimlet_judge::Config::new(key(Role::Aggregator, "agg-0"));
+    let switches = swimlet_judge::Switches::default().without(swimlet_judge::Off::ManyAtOnce);
+    cluster.judge = swimlet_judge::Judge::with_switches(cluster.now, config, switches);
     cluster
 }
 
@@ -393,10 +389,10 @@ fn a_zone_must_still_confirm_after_the_mesh_declares_its_aggregator_down() {
         host.heartbeats_stopped,
     ) = (true, true, true);
     cluster.run(secs(3));
-    cluster.report_status("n30", swimlet_verdict::ReadyStatus::True);
+    cluster.report_status("n30", swimlet_judge::ReadyStatus::True);
     cluster.feed(Input::Member {
         key: key(Role::Aggregator, "agg-2"),
-        change: swimlet_verdict::MemberChange::Gone,
+        change: swimlet_judge::MemberChange::Gone,
         aggregator: true,
         host: None,
         heard_age: None,

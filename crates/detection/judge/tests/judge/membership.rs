@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use swimlet_judge::{Decision, Input, MemberChange, Profile, SeenShare, StepDownReason, Verdict};
 use swimlet_protocol::{MemberKey, Role};
-use swimlet_verdict::{Decision, Input, MemberChange, Profile, SeenShare, StepDownReason, Verdict};
 
 use super::fake_cluster::{AgentState, FakeCluster, key, node_name, secs};
 
@@ -102,7 +102,7 @@ fn an_aggregator_that_rejoins_verifies_again_and_its_view_counts() {
         let stepped_down = cluster.outputs.iter().any(|output| {
             matches!(
                 output,
-                swimlet_verdict::Output::StepDown {
+                swimlet_judge::Output::StepDown {
                     reason: StepDownReason::AnotherSeesMore { .. }
                 }
             )
@@ -128,7 +128,7 @@ fn a_leader_that_lost_the_other_aggregators_steps_down() {
         let reason = StepDownReason::Isolated {
             mine: SeenShare { alive: 4, of: 12 },
         };
-        matches!(output, swimlet_verdict::Output::StepDown { reason: actual } if *actual == reason)
+        matches!(output, swimlet_judge::Output::StepDown { reason: actual } if *actual == reason)
     });
     assert_eq!(isolated.count(), 1, "{:?}", cluster.outputs);
 }
@@ -221,7 +221,7 @@ fn members_that_are_gone_are_not_remembered() {
         host: None,
         heard_age: None,
     };
-    for index in 0..=swimlet_verdict::constants::MEMBERS_MAX {
+    for index in 0..=swimlet_judge::MEMBERS_MAX {
         cluster.feed(member(index, MemberChange::Joined));
         cluster.feed(member(index, MemberChange::Gone));
     }

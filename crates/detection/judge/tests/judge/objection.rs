@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swimlet_verdict::{Limit, Mode, Policy, Profile, Verdict};
+use swimlet_judge::{Limit, Mode, Policy, Profile, Verdict};
 
 use crate::fake_cluster::{FakeCluster, Kubelet, millis, node_name, secs};
 
@@ -63,7 +63,17 @@ fn the_wait_is_reported_only_while_it_holds_back_a_mark() {
     cluster.kill("n4");
     for (seconds, waits) in [(3, false), (5, true), (7, false)] {
         cluster.run(secs(seconds));
-        assert_eq!(cluster.judge.awaits_objection(&node_name("n4")), waits);
+        let awaits = cluster
+            .judge
+            .standing(&node_name("n4"))
+            .unwrap()
+            .account
+            .awaits;
+        assert_eq!(
+            awaits == swimlet_judge::Awaits::Objection,
+            waits,
+            "{awaits:?}"
+        );
     }
 }
 
@@ -77,10 +87,8 @@ fn only_observe_mode_without_requests_does_not_wait() {
         (Some(Enforce), None, true),
         (None, Some(Observe), true),
     ] {
-        let mut cluster = cluster_with(FakeCluster::remove_pods);
-        if let Some(default) = default {
-            cluster.judge.observe_without_requests(default);
-        }
+        let mut cluster = FakeCluster::without_requests_in(default);
+        cluster.remove_pods();
         cluster.set_policy("n4", own.map(|mode| Policy::new(mode, Profile::Default)));
         let took = time_to_decide(&mut cluster);
         assert_eq!(took > secs(6), waits, "{default:?} {own:?}: {took:?}");
@@ -92,7 +100,10 @@ fn a_full_pool_holds_a_dead_node_without_a_lease_or_requests_only_for_the_grace_
     for (power, kubelet) in [(false, Kubelet::Works), (true, Kubelet::Hung)] {
         let mut cluster = cluster_with(OBSTACLES[0]);
         let policy = Policy::new(Mode::Enforce, Profile::Default);
-        cluster.set_policy("n4", Some(policy.in_pool("full", Limit::Count(0))));
+        cluster.set_policy(
+            "n4",
+            Some(policy.in_pool("full", Limit::Count(0), Mode::Enforce)),
+        );
         let host = cluster.host("n4");
         (host.lease, host.power, host.kubelet) = (None, power, kubelet);
         cluster.run(secs(50));

@@ -1,6 +1,6 @@
 //! Policies: a profile for each pool, changes during a case, and the limit on marked nodes.
 
-use swimlet_verdict::{Input, Limit, Mode, Percent, Policy, Profile, Rule, Verdict};
+use swimlet_judge::{Input, Limit, Mode, Percent, Policy, Profile, Rule, Verdict};
 
 use super::fake_cluster::{FakeCluster, secs};
 
@@ -13,7 +13,7 @@ fn with_limit(limit: Limit) -> FakeCluster {
     let mut cluster = FakeCluster::of(40, &["a", "b", "c"], Profile::Default);
     for index in 0..20 {
         let pool = if index < 10 { "db" } else { "web" };
-        let policy = enforce(Profile::Default).in_pool(pool, limit);
+        let policy = enforce(Profile::Default).in_pool(pool, limit, Mode::Enforce);
         cluster.set_policy(&format!("n{index}"), Some(policy));
     }
     cluster
@@ -72,7 +72,13 @@ fn a_recreated_node_does_not_inherit_the_policy() {
     assert_eq!(cluster.judge.policy(&old), Some(&policy));
     cluster.host("n3").uid += 100;
     cluster.send_node("n3");
-    cluster.judge.set_policy(cluster.now, &old, Some(policy));
+    cluster.judge.handle(
+        cluster.now,
+        Input::Policy {
+            node: old.clone(),
+            policy: Some(policy),
+        },
+    );
     assert_eq!(cluster.judge.policy(&cluster.node_ref("n3")), None);
 }
 
@@ -98,10 +104,10 @@ fn overlapping(limit: Limit, inner: Mode) -> FakeCluster {
     let mut cluster = FakeCluster::of(40, &["a", "b", "c"], Profile::Default);
     for index in 0..20 {
         let policy = match index {
-            0..10 => Policy::new(inner, Profile::Default).in_pool("inner", Limit::Count(5)),
+            0..10 => Policy::new(inner, Profile::Default).in_pool("inner", Limit::Count(5), inner),
             _ => enforce(Profile::Default),
         };
-        let policy = policy.also_in_pool("outer", limit, Mode::Enforce);
+        let policy = policy.in_pool("outer", limit, Mode::Enforce);
         cluster.set_policy(&format!("n{index}"), Some(policy));
     }
     cluster
@@ -141,7 +147,7 @@ fn a_node_that_recovers_frees_its_place_in_the_limit() {
         [(Verdict::Withheld, Rule::PoolLimit)]
     );
     cluster.host("n0").power = true;
-    cluster.report_status("n0", swimlet_verdict::ReadyStatus::True);
+    cluster.report_status("n0", swimlet_judge::ReadyStatus::True);
     cluster.run(secs(3));
     assert_eq!(cluster.marks("n1"), [Verdict::Unreachable]);
 }

@@ -3,12 +3,11 @@
 
 use std::time::Duration;
 
-use swimlet_protocol::frame::{AgentAnswer, Answer, PortAnswer, Verified};
-use swimlet_protocol::{Bounded, Role};
-use swimlet_verdict::constants::{
-    GRADED_WITHIN, IN_TREE_GRACE, LATE_LOOK, LATE_MAX, PERSISTENCE_CAUTIOUS,
+use swimlet_judge::{
+    Finding, GRADED_WITHIN, IN_TREE_GRACE, Input, LATE_LOOK, LATE_MAX, PERSISTENCE_CAUTIOUS,
+    Profile, ReadyStatus, Rule, Verdict,
 };
-use swimlet_verdict::{Finding, Input, Profile, ReadyStatus, Rule, Verdict};
+use swimlet_protocol::{AgentAnswer, Answer, Bounded, PortAnswer, Role, Verified};
 
 use super::fake_cluster::{AgentState, FakeCluster, Kubelet, key, millis, node_name, secs};
 
@@ -128,7 +127,7 @@ fn a_dropped_sign_of_life_restarts_only_the_evidence_against_its_node() {
     let dropped_at = cluster.now;
     cluster
         .judge
-        .restart_evidence(dropped_at, key(Role::Agent, "n3"));
+        .handle(dropped_at, Input::SignOfLifeDropped(key(Role::Agent, "n3")));
     cluster.run_until(secs(60), |cluster| !cluster.marks("n3").is_empty());
     assert_eq!(cluster.decided_marks(), ["n4", "n3"]);
     let detection = Profile::Default.detection();
@@ -183,7 +182,7 @@ fn queued_inputs_are_handled_before_a_late_tick() {
     let node = cluster.node_ref("n3");
     cluster.feed(Input::Lease {
         node,
-        read: swimlet_verdict::LeaseRead::Renewed {
+        read: swimlet_judge::LeaseRead::Renewed {
             fingerprint: cluster.hosts["n3"].lease.unwrap(),
             duration: Some(secs(40)),
             may_have_ended: false,

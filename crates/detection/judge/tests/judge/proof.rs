@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use swimlet_protocol::Role;
-use swimlet_protocol::frame::Check;
-use swimlet_verdict::{Input, MemberChange, Notice, Output, Profile, ProofStatus, Rule, Verdict};
+use swimlet_judge::{Input, MemberChange, Notice, Output, Profile, ProofStatus, Rule, Verdict};
+use swimlet_protocol::{Check, Role};
 
 use super::fake_cluster::{AgentState, FakeCluster, key, node_name, secs};
 
@@ -259,7 +258,7 @@ fn silent_nodes_are_not_marked_right_after_the_pause_annotation_is_removed() {
 #[test]
 fn a_silent_node_that_was_not_ready_is_marked_without_witnesses() {
     let mut cluster = leases_off(20);
-    cluster.report_status("n5", swimlet_verdict::ReadyStatus::False);
+    cluster.report_status("n5", swimlet_judge::ReadyStatus::False);
     cluster.update_hosts(0..20, |host| host.has_no_baseline = true);
     cluster.aggregators.clear();
     cluster.kill("n5");

@@ -1,6 +1,6 @@
 //! Heartbeat requests: what counts as an echo, and what a missing one may decide.
 
-use swimlet_verdict::{AgentPod, Input, Profile, ReadyStatus, RequestStatus, Verdict, Wait};
+use swimlet_judge::{AgentPod, Input, Profile, ReadyStatus, RequestStatus, Verdict, Wait};
 
 use super::fake_cluster::{FakeCluster, node_name, secs};
 

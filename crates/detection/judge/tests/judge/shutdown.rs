@@ -1,6 +1,6 @@
 //! Graceful node shutdowns, at moments that the simulator's scenarios do not reach.
 
-use swimlet_verdict::{Input, Lifecycle, Profile, ReadyStatus};
+use swimlet_judge::{Input, Lifecycle, Profile, ReadyStatus};
 
 use super::fake_cluster::{FakeCluster, millis, secs};
 

@@ -1,6 +1,6 @@
 //! The messages that operators see for a decision.
 
-use swimlet_verdict::{Profile, Rule};
+use swimlet_judge::{Profile, Rule};
 
 use super::fake_cluster::{AgentState, FakeCluster, Kubelet, node_name, secs};
 

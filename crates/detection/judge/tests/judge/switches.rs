@@ -1,7 +1,7 @@
 //! Each test turns off one safeguard, and shows the mark that it prevents.
 
+use swimlet_judge::{Limit, Mode, Off, Policy, Profile, Switches};
 use swimlet_protocol::Role;
-use swimlet_verdict::{Limit, Mode, Off, Policy, Profile, Switches};
 
 use super::fake_cluster::{FakeCluster, key, secs};
 
@@ -105,7 +105,11 @@ fn without_the_pool_limit_a_pool_exceeds_it_on_witnesses_alone() {
     let (with, without) = with_and_without(off, |switches| {
         let mut cluster = FakeCluster::with_switches(30, &["a", "b", "c"], switches);
         for name in ["n3", "n4"] {
-            let policy = Policy::new(Mode::Enforce, Profile::Fast).in_pool("db", Limit::Count(1));
+            let policy = Policy::new(Mode::Enforce, Profile::Fast).in_pool(
+                "db",
+                Limit::Count(1),
+                Mode::Enforce,
+            );
             cluster.set_policy(name, Some(policy));
             cluster.kill(name);
         }

@@ -1,9 +1,9 @@
 //! A queued decision is withdrawn as soon as anything forbids its write.
 
-use swimlet_protocol::Role;
-use swimlet_verdict::{
+use swimlet_judge::{
     ApiHealth, Input, Profile, ReadyStatus, Rule, Verdict, WatchHealth, WriteOutcome,
 };
+use swimlet_protocol::Role;
 
 use super::fake_cluster::{FakeCluster, key, millis, secs};
 
@@ -97,10 +97,7 @@ fn a_tripped_breaker_withdraws_a_queued_decision() {
     let verdicts = cluster.verdicts("n3");
     let (verdict, rule) = verdicts.last().unwrap();
     assert_eq!(*verdict, Verdict::Withheld, "{verdicts:?}");
-    assert!(matches!(
-        rule,
-        Rule::BrakeMinority | Rule::BrakeGraded | Rule::BrakeShare
-    ));
+    assert!(matches!(rule, Rule::BrakeMinority | Rule::BrakeGraded));
 }
 
 #[test]

@@ -3,12 +3,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use swimlet_protocol::frame::Check;
-use swimlet_protocol::{MemberKey, Role};
-use swimlet_verdict::constants::{ASKS_MAX, TAKEN_BACK_EXCUSED_WITHIN};
-use swimlet_verdict::{
-    Finding, Input, MemberChange, Notice, Output, Profile, ReadyStatus, Verdict,
+use swimlet_judge::{
+    ASKS_MAX, Finding, Input, MemberChange, Notice, Output, Profile, ReadyStatus,
+    TAKEN_BACK_EXCUSED_WITHIN, Verdict,
 };
+use swimlet_protocol::{Check, MemberKey, Role};
 
 use super::fake_cluster::{FakeCluster, Kubelet, key, millis, secs};
 
@@ -221,7 +220,7 @@ fn the_judges_own_cpu_time_is_not_a_pause() {
     cluster.run(secs(3));
     let work = millis(1_700);
     cluster.stop(work);
-    cluster.judge.worked(work);
+    cluster.judge.handle(cluster.now, Input::Worked(work));
     cluster.run_until(secs(60), |cluster| !cluster.marks("n3").is_empty());
     assert_eq!(cluster.judge.stats().suspensions, 0);
     let took = cluster.marked_after("n3", failed_at).unwrap();

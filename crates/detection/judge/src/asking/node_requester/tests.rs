@@ -1,8 +1,8 @@
 use super::*;
 use crate::facts::tests::Scene;
-use crate::request::NodeRoute;
+use crate::interface::request::NodeRoute;
+use crate::interface::verdict::Verdict;
 use crate::tests::{REFUSAL, SILENCE, TLS, at, each_causes, each_prevents, node, queued};
-use crate::verdict::Verdict;
 
 /// A node without a pod that has lacked proof of life since 95 s.
 fn lacks_proof() -> Scene {
@@ -75,7 +75,7 @@ fn no_second_has_more_than_ten_requests() {
     for tick in 0..100 {
         let now = at(0) + Duration::from_millis(50) * tick;
         while requester.send(now, &mut node) {
-            assert!(requester.take().is_some());
+            assert!(requester.queued.pop_front().is_some());
             sent.push(now);
         }
     }
@@ -119,4 +119,19 @@ fn a_mark_waits_two_status_loops_for_the_node_unless_that_route_fails() {
     );
     scene.node.ask_through_node(79);
     assert!(scene.facts().kubelet.may_answer_through_node);
+}
+
+#[test]
+fn further_requests_wait_in_the_judge_until_one_has_ended() {
+    let (mut requester, mut node) = (NodeRequester::default(), node(0));
+    while requester.send(at(0), &mut node) {}
+    let emitted = |requester: &mut NodeRequester| {
+        let mut outbox = Outbox::default();
+        requester.flush(&mut outbox);
+        std::iter::from_fn(|| outbox.pop()).count()
+    };
+    assert_eq!(emitted(&mut requester), NODE_REQUESTS_AT_ONCE);
+    assert_eq!(emitted(&mut requester), 0);
+    requester.end();
+    assert_eq!(emitted(&mut requester), 1);
 }

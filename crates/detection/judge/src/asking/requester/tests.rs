@@ -5,7 +5,7 @@ use swimlet_protocol::MemberKey;
 use super::*;
 use crate::ReadyStatus;
 use crate::facts::tests::Scene;
-use crate::tests::{agent_pod, at, each_causes, each_prevents, node, since, with};
+use crate::tests::{agent_pod, at, each_causes, each_prevents, node, with};
 
 fn name(number: usize) -> NodeName {
     format!("n{number}").parse().unwrap()
@@ -56,7 +56,7 @@ fn check_controls(scene: &Scene, sent_at: u64) -> EchoHealth {
 fn only_overdue_control_requests_to_healthy_nodes_block_the_short_waits() {
     each_prevents(
         &two_unanswered(),
-        |scene| check_controls(scene, 90).trusted_for(since(0)).is_zero(),
+        |scene| check_controls(scene, 90).trusted_for(at(0)).is_zero(),
         &[
             |scene| scene.peer(1).requests = Default::default(),
             |scene| {
@@ -70,7 +70,7 @@ fn only_overdue_control_requests_to_healthy_nodes_block_the_short_waits() {
         ],
     );
     let not_yet_due = check_controls(&two_unanswered(), 98);
-    assert!(!not_yet_due.trusted_for(since(0)).is_zero());
+    assert!(!not_yet_due.trusted_for(at(0)).is_zero());
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn the_short_waits_restart_only_if_the_nodes_outlived_their_control_requests() {
         |scene| {
             let mut echoes = check_controls(scene, 90);
             echoes.set_blocked(false);
-            echoes.trusted_for(since(0)).is_zero()
+            echoes.trusted_for(at(0)).is_zero()
         },
         &[|scene| {
             scene.peer(1).contact = Default::default();

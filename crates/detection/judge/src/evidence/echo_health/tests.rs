@@ -1,5 +1,5 @@
 use super::*;
-use crate::tests::{TLS, at, each_causes, each_prevents, node, prompt_echo, secs, since, with};
+use crate::tests::{TLS, at, each_causes, each_prevents, node, prompt_echo, secs, with};
 
 #[test]
 fn the_time_after_a_step_down_counts_only_towards_the_long_wait() {
@@ -8,8 +8,8 @@ fn the_time_after_a_step_down_counts_only_towards_the_long_wait() {
     echoes.note_step_down(at(3));
     echoes.note_election(at(15));
     echoes.confirm(prompt_echo(16));
-    assert_eq!(echoes.trusted_for(since(0)), secs(0));
-    assert_eq!(echoes.worked_for(since(0)), secs(16));
+    assert_eq!(echoes.trusted_for(at(0)), secs(0));
+    assert_eq!(echoes.worked_for(at(0)), secs(16));
 }
 
 fn echo(asked: u64, seen: u64) -> Echo {
@@ -24,7 +24,7 @@ fn time_without_echoes_is_no_evidence_against_a_kubelet() {
     let mut echoes = EchoHealth::default();
     echoes.confirm(prompt_echo(10));
     echoes.confirm(prompt_echo(12));
-    assert_eq!(echoes.worked_for(since(0)), secs(2));
+    assert_eq!(echoes.worked_for(at(0)), secs(2));
 }
 
 #[test]
@@ -33,7 +33,7 @@ fn slow_echoes_count_up_to_their_requests_and_set_a_minimum_age() {
     for asked in [1, 21, 41] {
         echoes.confirm(echo(asked, asked + 20));
     }
-    assert_eq!(echoes.worked_for(since(0)), secs(41));
+    assert_eq!(echoes.worked_for(at(0)), secs(41));
     assert!(echoes.outlasts_slow_echoes(at(61), at(21)));
     assert!(!echoes.outlasts_slow_echoes(at(61), at(22)));
     assert!(echoes.worked_recently(at(84)) && !echoes.worked_recently(at(85)));
@@ -44,7 +44,7 @@ fn a_stall_restarts_every_silence_once_echoes_are_prompt_again() {
     let mut echoes = EchoHealth::default();
     echoes.confirm(echo(1, 40));
     echoes.confirm(prompt_echo(41));
-    assert_eq!(echoes.worked_for(since(0)), secs(3));
+    assert_eq!(echoes.worked_for(at(0)), secs(3));
     echoes.expire(at(50));
     assert_eq!(echoes.slowest(at(50)), secs(39));
     echoes.expire(at(51));

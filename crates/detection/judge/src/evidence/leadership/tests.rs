@@ -1,8 +1,8 @@
 //! When an aggregator runs for leader, and when a leader steps down.
 
 use super::*;
+use crate::evidence::world::Aggregator;
 use crate::tests::{at, each_causes, each_prevents, with};
-use crate::world::Aggregator;
 
 const ME: MemberKey = MemberKey(99);
 const PEER: MemberKey = MemberKey(98);

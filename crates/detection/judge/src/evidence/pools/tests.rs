@@ -15,7 +15,7 @@ fn a_mark_uses_up_the_limit_unless_it_is_only_observed_in_an_enforced_pool() {
     ] {
         let member = |number, mode| {
             let policy = Policy::new(mode, Profile::Default);
-            let policy = policy.also_in_pool("pool", Limit::Count(1), pool_mode);
+            let policy = policy.in_pool("pool", Limit::Count(1), pool_mode);
             let mut member = node(number);
             member.policy = Some(Box::new(policy));
             member

@@ -1,4 +1,4 @@
-use swimlet_protocol::frame::Check::{Failing, NeverWorked, Passing};
+use swimlet_protocol::{Check::Failing, Check::NeverWorked, Check::Passing};
 
 use super::*;
 use crate::tests::{at, secs};

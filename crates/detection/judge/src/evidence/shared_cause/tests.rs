@@ -3,8 +3,8 @@
 use swimlet_protocol::MemberKey;
 
 use super::*;
+use crate::evidence::leadership::Leadership;
 use crate::facts::tests::Scene;
-use crate::leadership::Leadership;
 use crate::tests::{TLS, at, each_causes, each_prevents};
 
 #[derive(Clone)]

@@ -84,6 +84,11 @@ impl Contact {
         self.known_at.is_within(now, AGENT_MEMORY)
     }
 
+    /// When the latest request was sent that the agent itself has answered.
+    pub(crate) const fn verified_at(&self) -> Option<Moment> {
+        self.verified_at
+    }
+
     /// The latest time at which the agent surely lived and could reach this aggregator.
     pub(crate) fn last_known_alive(&self) -> Option<Moment> {
         let sent_at = self.heard_at.map(|at| at.before(UNDER_WAY_MAX));

@@ -1,12 +1,14 @@
 //! The decisions to mark one node, and what became of them.
 
+use std::time::Duration;
+
 use swimlet_protocol::Moment;
 
 use crate::constants::{
     DAMPING_FROM, DAMPING_POWER_MAX, DAMPING_WINDOW, DECIDE_ANEW_AFTER, WRITE_OUTCOME_WITHIN,
 };
-use crate::input::WriteOutcome;
-use crate::verdict::Verdict;
+use crate::interface::input::WriteOutcome;
+use crate::interface::verdict::Verdict;
 
 /// The number of past episodes at which flap damping reaches its maximum.
 const EPISODES_KEPT: usize = (DAMPING_FROM + DAMPING_POWER_MAX) as usize;
@@ -28,8 +30,6 @@ pub(crate) struct Write {
     /// When the decision was made or withdrawn, or its outcome arrived.
     pub(crate) at: Moment,
     pub(crate) state: WriteState,
-    /// See [`crate::Judge::is_overdue`].
-    pub(crate) is_overdue: bool,
 }
 
 /// The progress of a decision's write.
@@ -53,6 +53,8 @@ use WriteState::{Pending, RetryAt, Shown, WouldWrite, Written};
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PodMark {
     pub(crate) decision: Write,
+    /// When the evidence for the first such decision began, plus the length of later process pauses.
+    pub(crate) since: Moment,
     /// False if observe mode only reported it.
     pub(crate) is_enforced: bool,
     /// Whether nothing has forbidden the decision since. Only then may further pods be marked.
@@ -76,7 +78,6 @@ impl Marks {
             began: now,
             at: now,
             state: Shown,
-            is_overdue: false,
         };
         self.write.get_or_insert(inherited).state = Shown;
     }
@@ -106,8 +107,10 @@ impl Marks {
         };
         match outcome {
             WriteOutcome::PodsOnly | WriteOutcome::WouldMarkPods => {
+                let earlier = self.pods.map(|mark| mark.since);
                 self.pods = self.write.take().map(|decision| PodMark {
                     decision,
+                    since: earlier.map_or(decision.began, |since| since.min(decision.began)),
                     is_enforced,
                     is_current,
                 });
@@ -171,6 +174,13 @@ impl Marks {
     pub(crate) fn stop_marking_pods(&mut self) {
         if let Some(mark) = &mut self.pods {
             mark.is_current = false;
+        }
+    }
+
+    /// Leaves a process pause out of the node mark delay.
+    pub(crate) fn skip_pause(&mut self, now: Moment, missed: Duration) {
+        if let Some(mark) = &mut self.pods {
+            mark.since = (mark.since + missed).min(now);
         }
     }
 

@@ -1,5 +1,5 @@
 use super::*;
-use crate::tests::{REFUSAL, SILENCE, TLS, at, each_causes, each_prevents, node, with};
+use crate::tests::{REFUSAL, SILENCE, TLS, at, each_causes, each_prevents, node, queued, with};
 
 fn after(history: fn(&mut Node)) -> Node {
     with(&node(0), history)
@@ -128,6 +128,34 @@ fn only_a_heartbeat_in_a_recent_confirmed_silence_suggests_a_partition() {
     assert!(!node.is_cut_off_from_peers(at(101)));
     node.verify(60, &[TLS]);
     assert!(!node.is_cut_off_from_peers(at(100)));
+}
+
+#[test]
+fn no_node_with_unfinished_work_is_skipped() {
+    each_causes(
+        &node(0),
+        Node::needs_evaluation,
+        &[
+            |node| node.miss(5),
+            |node| node.fail_api_check(5),
+            |node| node.marks.decide(queued(Verdict::ApiCutOff)),
+            |node| {
+                node.marks.decide(queued(Verdict::Unreachable));
+                node.marks.complete(at(5), 1, crate::WriteOutcome::PodsOnly);
+            },
+        ],
+    );
+    each_prevents(
+        &node(0),
+        |node| node.is_steady(at(100)),
+        &[
+            |node| node.record_verdict(at(5), Verdict::Unmonitored, Rule::NoAgentEver),
+            |node| node.marks.show(at(5), "HeartbeatExpired"),
+            |node| node.seen.agentless = true,
+            |node| node.heartbeats.start_read(at(5)),
+        ],
+    );
+    assert!(!node(0).is_steady(at(450)), "its status report is overdue");
 }
 
 #[test]

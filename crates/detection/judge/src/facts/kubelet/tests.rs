@@ -1,6 +1,7 @@
 use super::*;
-use crate::echo::Echo;
+use crate::evidence::echo::Echo;
 use crate::facts::tests::Scene;
+use crate::rules::waits::{self, Silent, Wait};
 use crate::tests::{SILENCE, at, each_causes, each_prevents, secs};
 use crate::{ApiHealth, LeaseRead};
 
@@ -11,9 +12,9 @@ fn kubelet(scene: &Scene) -> Kubelet {
 fn ended_waits(scene: &Scene) -> [bool; 4] {
     let facts = kubelet(scene);
     [
-        facts.silent >= Silent::ByWitnessWait,
-        facts.silent >= Silent::ByBreakerWait,
-        facts.silent >= Silent::ByNoWitnessWait,
+        facts.silent() >= Silent::ByWitnessWait,
+        facts.silent() >= Silent::ByBreakerWait,
+        facts.silent() >= Silent::ByNoWitnessWait,
         facts.is_silent(),
     ]
 }
@@ -25,7 +26,10 @@ fn no_wait_ends_early_or_late() {
         scene.node.ask(100 - age);
         assert_eq!(ended_waits(&scene), [4, 15, 35, 46].map(|wait| age >= wait));
         assert_eq!(kubelet(&scene).echo == PodEcho::Overdue, age >= 2);
-        let is_silent = scene.view().kubelet_is_silent(&scene.node, Wait::Witness);
+        let is_silent = scene
+            .view()
+            .unanswered(&scene.node)
+            .is_silent_by(Wait::Witness);
         assert_eq!(is_silent, age >= 4);
     }
 }
@@ -47,7 +51,7 @@ fn a_leader_that_started_in_a_partition_does_not_use_the_no_witness_wait() {
     scene.census.seen.alive = 2;
     each_causes(
         &scene,
-        |scene| kubelet(scene).silent >= Silent::ByNoWitnessWait,
+        |scene| kubelet(scene).silent() >= Silent::ByNoWitnessWait,
         &[
             |scene| scene.census.seen.alive = 3,
             |scene| scene.node.contact.hear(at(1)),
@@ -59,7 +63,8 @@ fn a_leader_that_started_in_a_partition_does_not_use_the_no_witness_wait() {
 fn a_watch_that_may_be_stalled_gets_a_longer_wait() {
     let waits = |history| {
         let mut scene = Scene::new(history);
-        let wait = |scene: &Scene| scene.view().applicable_wait(&scene.node, Wait::Breaker);
+        let wait =
+            |scene: &Scene| waits::applicable(scene.view().stall_signs(&scene.node), Wait::Breaker);
         assert_eq!(wait(&scene), Wait::Breaker);
         scene.echoes.lose_api_server(at(90));
         let after_loss = wait(&scene);
@@ -77,7 +82,7 @@ fn a_watch_that_may_be_stalled_gets_a_longer_wait() {
     );
     each_prevents(
         &Scene::new(|node| node.ask(80)),
-        |scene| kubelet(scene).silent >= Silent::ByBreakerWait,
+        |scene| kubelet(scene).silent() >= Silent::ByBreakerWait,
         &[
             |scene| scene.echoes.note_live_suspect(at(95), false),
             |scene| scene.echoes.set_blocked(true),
@@ -95,13 +100,14 @@ fn only_an_echo_during_both_the_case_and_the_silence_earns_the_cut_off_wait() {
         let mut scene = Scene::new(|node| node.echo(85));
         scene.node.open_case(at(opened));
         scene.node.verify(silent, &[SILENCE; 3]);
-        assert_eq!(scene.view().wait_with_witnesses(&scene.node), expected);
+        let has_echoed = scene.view().unanswered(&scene.node).has_echoed_since_lost;
+        assert_eq!(has_echoed, expected == Wait::CutOff);
     }
 }
 
 #[test]
 fn a_kubelet_whose_watch_may_be_stalled_gets_the_time_to_renew_its_lease() {
-    let is_silent = |scene: &Scene| kubelet(scene).silent >= Silent::ByWitnessWait;
+    let is_silent = |scene: &Scene| kubelet(scene).silent() >= Silent::ByWitnessWait;
     let mut scene = Scene::new(|node| node.ask(89));
     scene.node.read_lease(89, 0);
     each_prevents(&scene, is_silent, &[|scene| scene.node.renew_lease(92)]);
@@ -127,7 +133,7 @@ fn only_a_kubelet_that_outlived_an_api_server_may_have_a_stalled_watch() {
     let mut scene = Scene::new(|node| node.ask(96));
     scene.node.open_case(at(95));
     scene.node.read_lease(96, 0);
-    let may_be_stalled = |scene: &Scene| kubelet(scene).watch_may_be_stalled;
+    let may_be_stalled = |scene: &Scene| kubelet(scene).unanswered.signs.watch_may_be_stalled;
     assert!(!may_be_stalled(&scene));
     let mut long_after = scene.clone();
     long_after.echoes.lose_api_server(at(50));
@@ -151,7 +157,7 @@ fn a_stopped_containers_request_counts_only_with_a_missed_default_renewal() {
     scene.node.requests.set_container(at(90), false);
     each_causes(
         &scene,
-        |scene| kubelet(scene).silent >= Silent::ByWitnessWait,
+        |scene| kubelet(scene).silent() >= Silent::ByWitnessWait,
         &[
             |scene| scene.node.requests.set_container(at(96), true),
             |scene| scene.node.read_lease(100, 1),
@@ -184,4 +190,31 @@ fn asking_is_possible_from_the_later_of_an_election_and_an_outages_end() {
     scene.api.set_health(at(75), ApiHealth::Failing);
     scene.api.set_health(at(80), ApiHealth::Working);
     assert_eq!(kubelet(&scene).could_be_asked.length(), secs(20));
+}
+
+/// Without the upper limit, one very slow echo would postpone the mark of every cut-off kubelet.
+#[test]
+fn an_echo_is_due_when_the_slowest_recent_one_was_within_limits() {
+    for (took, due_after) in [(0, ECHO_FLOOR), (3, secs(3)), (40, STATUS_LOOP)] {
+        let mut scene = Scene::new(Node::add_pod);
+        let (asked_at, seen_at) = (at(100 - took), at(100));
+        scene.echoes.confirm(Echo { asked_at, seen_at });
+        assert_eq!(scene.facts().kubelet.echo_due_after, due_after);
+    }
+}
+
+#[test]
+fn a_worker_without_a_lease_that_outlived_an_api_server_gets_no_short_wait() {
+    let mut scene = Scene::new(|node| node.miss(95));
+    scene.node.turn_lease_off();
+    scene.node.ask(96);
+    scene.echoes.lose_api_server(at(89));
+    each_causes(
+        &scene,
+        |scene| kubelet(scene).silent() >= Silent::ByWitnessWait,
+        &[
+            |scene| scene.echoes.lose_api_server(at(90)),
+            |scene| scene.node.control_plane = true,
+        ],
+    );
 }

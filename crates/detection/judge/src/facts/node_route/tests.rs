@@ -1,8 +1,10 @@
 use super::*;
-use crate::echo::Echo;
-use crate::facts::Silent;
+use crate::evidence::echo::Echo;
+use crate::evidence::echo_health::EchoHealth;
 use crate::facts::tests::Scene;
-use crate::tests::{TLS, at, each_prevents, lasting, node, prompt_echo};
+use crate::rules::waits::Silent;
+use crate::tests::{SILENCE, TLS, at, each_causes, each_prevents, lasting, node, prompt_echo};
+use crate::{Lifecycle, ReadyStatus};
 
 /// The request is from `asked`, and the latest control request from `control`.
 fn scene(asked: u64, control: Echo) -> Scene {
@@ -23,7 +25,7 @@ fn a_request_through_the_node_gets_the_full_wait_and_no_shorter_one() {
     for age in 40..50 {
         let kubelet = scene(100 - age, prompt_echo(85)).facts().kubelet;
         assert_eq!(kubelet.is_silent(), age >= 46);
-        assert_eq!(kubelet.silent >= Silent::ByWitnessWait, age >= 46);
+        assert_eq!(kubelet.silent() >= Silent::ByWitnessWait, age >= 46);
         assert_eq!(kubelet.node_try, Some(lasting(age)));
     }
 }
@@ -94,10 +96,10 @@ fn a_zones_sample_speaks_only_for_a_node_that_could_have_been_asked() {
         scene.world.nodes.insert(asked);
     }
     scene.echoes.take_samples(at(100), &scene.world.nodes);
-    assert!(scene.facts().kubelet.is_sample_unanswered);
+    assert!(scene.facts().kubelet.is_sample_unanswered());
     each_prevents(
         &scene,
-        |scene| scene.facts().kubelet.silent >= Silent::ByWitnessWait,
+        |scene| scene.facts().kubelet.silent() >= Silent::ByWitnessWait,
         &[
             |scene| scene.node.seen.hold = true,
             |scene| scene.node.node_requests.request(at(99)),
@@ -105,7 +107,7 @@ fn a_zones_sample_speaks_only_for_a_node_that_could_have_been_asked() {
     );
     each_prevents(
         &scene,
-        |scene| scene.facts().kubelet.is_sample_unanswered,
+        |scene| scene.facts().kubelet.is_sample_unanswered(),
         &[|scene| scene.node.node_requests.set_unproven_minor(Some(u8::MAX))],
     );
 }
@@ -117,4 +119,47 @@ fn an_open_request_through_the_node_is_awaited_even_if_the_pod_can_be_asked() {
     let kubelet = scene.facts().kubelet;
     assert!(kubelet.can_be_asked_now);
     assert_eq!(kubelet.node_try, Some(lasting(20)));
+}
+
+#[test]
+fn the_fallback_waits_for_the_node_if_a_live_kubelet_might_not_echo_through_its_pod() {
+    let mut scene = Scene::new(Node::turn_lease_off);
+    scene.api.set_leases_suffice(false);
+    scene.node.add_pod();
+    each_causes(
+        &scene,
+        |scene| scene.facts().kubelet.awaits_node_echo(),
+        &[
+            |scene| scene.node.requests.set_container(at(90), false),
+            |scene| scene.echoes = EchoHealth::default(),
+            |scene| {
+                scene
+                    .node
+                    .requests
+                    .request(at(99), &scene.node.seen.node.name);
+                scene.node.requests.fail();
+            },
+        ],
+    );
+}
+
+#[test]
+fn a_node_is_asked_unless_witnesses_see_the_end_of_its_announced_shutdown() {
+    let mut scene = Scene::new(|node| {
+        node.set_status(ReadyStatus::False);
+        node.seen.lifecycle = vec![Lifecycle::GracefulNodeShutdownInProgress];
+        node.track_shutdown(at(80));
+        (90..=91).for_each(|time| node.verify(time, &[SILENCE; 3]));
+        node.turn_lease_off();
+    });
+    scene.api.set_leases_suffice(false);
+    each_causes(
+        &scene,
+        |scene| scene.view().may_ask_through_node(&scene.node),
+        &[
+            |scene| scene.node.set_status(ReadyStatus::True),
+            |scene| scene.node.verify(99, &[TLS]),
+            |scene| (1..=2).for_each(|number| scene.peer(number).confirm(99)),
+        ],
+    );
 }

@@ -91,9 +91,15 @@ fn observers_replace_no_round_even_in_a_mass_failure() {
 fn rounds_expire_when_the_next_one_is_long_overdue() {
     let mut scene = verified(&[SILENCE; 3]);
     let due = scene.node.open_case(at(96)).next_round_at();
-    scene.node.expire_rounds(due + ANSWER_WITHIN);
+    scene
+        .node
+        .open_case(at(96))
+        .expire_rounds(due + ANSWER_WITHIN);
     assert!(scene.facts().peers.is_witnessed);
-    scene.node.expire_rounds(due + ANSWER_WITHIN + ROUND_SLACK);
+    scene
+        .node
+        .open_case(at(96))
+        .expire_rounds(due + ANSWER_WITHIN + ROUND_SLACK);
     assert!(!scene.facts().peers.is_witnessed);
 }
 
@@ -133,4 +139,20 @@ fn a_zone_without_a_witness_is_exempt_only_if_it_twice_had_no_path() {
     assert!(confirms(&[NO_PATH, NO_PATH]));
     assert!(!confirms(&[NO_PATH]));
     assert!(!confirms(&[REFUSAL, NO_PATH]));
+}
+
+#[test]
+fn a_port_that_refuses_peers_is_not_dead_while_its_kubelet_sends_heartbeats() {
+    let mut scene = verified(&[REFUSAL; 2]);
+    assert_eq!(scene.facts().peers.reachability, Reachability::DeadPort);
+    scene.node.echo(98);
+    assert_eq!(scene.facts().peers.reachability, Reachability::AgentMissing);
+}
+
+#[test]
+fn a_host_is_not_silent_if_its_agent_has_left_and_its_port_was_never_reachable() {
+    let mut scene = verified(&[ONLY_AGENT; 3]);
+    assert_eq!(scene.facts().peers.reachability, Reachability::Silent);
+    scene.node.contact.leave(at(95));
+    assert_eq!(scene.facts().peers.reachability, Reachability::Unverifiable);
 }

@@ -1,6 +1,6 @@
 use super::*;
+use crate::evidence::state::Contact;
 use crate::facts::tests::Scene;
-use crate::state::Contact;
 use crate::tests::{at, each_prevents, secs};
 
 fn lacks_proof(scene: &Scene) -> bool {
@@ -94,5 +94,21 @@ fn a_failed_proof_check_alone_does_not_shorten_the_status_loop() {
     assert_eq!(
         (missing_proof.failed_at, missing_proof.failure.began()),
         (Some(at(49)), at(61))
+    );
+}
+
+#[test]
+fn a_node_whose_agent_has_not_started_needs_proof_unless_it_is_left_to_kubernetes() {
+    let mut scene = Scene::new(|node| node.contact = Contact::default());
+    scene.api.set_leases_suffice(false);
+    scene.node.add_pod();
+    scene.node.requests.set_container(at(0), false);
+    each_prevents(
+        &scene,
+        lacks_proof,
+        &[
+            |scene| scene.api.set_leases_suffice(true),
+            |scene| scene.node.seen.agentless = true,
+        ],
     );
 }

@@ -8,10 +8,8 @@ fn each_step_of_a_silence_is_reported_once_and_a_second_apart() {
     let (mut hosts, mut nodes) = (ApiHosts::default(), Nodes::default());
     let slot = nodes.insert(node(1));
     nodes[slot].control_plane = true;
-    let mut reports = |time, nodes: &Nodes| {
-        hosts.update(at(time), nodes);
-        hosts.take_report().as_ref() == Some(nodes[slot].name())
-    };
+    let mut reports =
+        |time, nodes: &Nodes| hosts.update(at(time), nodes).as_ref() == Some(nodes[slot].name());
     assert!(!reports(9, &nodes));
     nodes[slot].miss(10);
     assert!(reports(10, &nodes));

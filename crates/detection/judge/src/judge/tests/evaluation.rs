@@ -1,7 +1,7 @@
 //! What an evaluation, a dropped sign of life and a change of policy do to a node's case.
 
 use super::*;
-use crate::suspicion::Round;
+use crate::evidence::suspicion::Round;
 use crate::tests::check;
 
 fn evaluate(scene: &mut Scene) {
@@ -20,7 +20,9 @@ pub(super) fn verify_without_quorum(scene: &mut Scene) {
 #[test]
 fn a_dropped_sign_of_life_withdraws_a_queued_decision_at_once() {
     let mut scene = with(&crash(), Scene::decide);
-    scene.judge.restart_evidence(at(100), MemberKey(0));
+    scene
+        .judge
+        .handle(at(100), crate::Input::SignOfLifeDropped(MemberKey(0)));
     assert!(scene.node().marks.pending().is_none());
 }
 
@@ -30,7 +32,9 @@ fn a_heartbeat_still_refutes_the_witnesses_after_a_dropped_sign_of_life() {
         &crash(),
         |scene| {
             let mut scene = scene.clone();
-            scene.judge.restart_evidence(at(100), MemberKey(0));
+            scene
+                .judge
+                .handle(at(100), crate::Input::SignOfLifeDropped(MemberKey(0)));
             scene.node().objections.cut_off().is_some()
         },
         &[|scene| scene.node_mut().echo(99)],
@@ -56,7 +60,13 @@ fn a_new_policy_restarts_verification_only_for_an_observed_decision_whose_mode_c
         |scene| {
             let (mut scene, node) = (scene.clone(), &scene.node().seen.node);
             let policy = Policy::new(Mode::Enforce, Profile::Fast);
-            scene.judge.set_policy(at(100), node, Some(policy));
+            scene.judge.handle(
+                at(100),
+                crate::Input::Policy {
+                    node: node.clone(),
+                    policy: Some(policy),
+                },
+            );
             scene.node_mut().open_case(at(100)).rounds().count() == 0
         },
         &[

@@ -30,7 +30,7 @@ fn a_summary_mentions_an_open_case_and_starts_with_a_pod_mark() {
     assert_eq!(standing(&scene).summary, suspected);
     let marked = standing(&with(&scene, Scene::mark_pods)).summary;
     assert!(
-        marked.strip_suffix(suspected).unwrap().contains("pods"),
+        marked.strip_suffix(suspected).unwrap().contains("replicas"),
         "{marked}"
     );
     scene.node_mut().hear(at(100));

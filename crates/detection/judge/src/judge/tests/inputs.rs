@@ -1,6 +1,6 @@
 //! What each input changes, and which inputs are ignored.
 
-use swimlet_protocol::frame::Check::Passing;
+use swimlet_protocol::Check::Passing;
 
 use super::*;
 use crate::MemberChange::{self, Gone, Joined, Left};
@@ -181,20 +181,6 @@ fn a_control_plane_agent_that_vanishes_and_restarts_may_have_lost_its_api_server
             |scene| {
                 scene.judge.on_member(MemberKey(1), Left, false, None, None);
             },
-        ],
-    );
-}
-
-#[test]
-fn only_a_leader_with_complete_evidence_confirms_that_a_node_is_unreachable() {
-    let scene = crash();
-    each_prevents(
-        &scene.judge.explain(scene.node().name()).unwrap(),
-        crate::Explanation::is_confirmed_unreachable,
-        &[
-            |explanation| explanation.may_write = false,
-            |explanation| explanation.found.as_mut().unwrap().ripe = false,
-            |explanation| explanation.found.as_mut().unwrap().verdict = Verdict::KubeletDown,
         ],
     );
 }

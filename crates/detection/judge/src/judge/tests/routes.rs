@@ -1,7 +1,7 @@
 //! Heartbeat requests through Nodes, from the request to its echo.
 
 use super::*;
-use crate::node_echo::NodeEchoTrack;
+use crate::evidence::node_echo::NodeEchoTrack;
 use crate::{NodeRoute, Routes};
 
 fn without_leases() -> Scene {
@@ -20,13 +20,21 @@ fn a_request_that_seemed_to_fail_can_still_be_echoed() {
     let mut scene = without_leases();
     let node = scene.node().seen.node.clone();
     scene.node_mut().node_requests.request(at(95));
-    scene.judge.fail_node_request(&node);
+    scene.judge.on_node_request_end(&node, false);
     assert_eq!(status(&scene), Some(RequestStatus::Failed { at: at(95) }));
     for route in [NodeRoute::Requested, NodeRoute::Idle] {
-        scene
-            .judge
-            .set_routes(at(100), &node.name, Routes::new(true, route));
-        scene.judge.fail_node_request(&node);
+        scene.judge.handle(
+            at(100),
+            crate::Input::Routes {
+                node: node.name.clone(),
+                routes: Routes {
+                    agent_runs: true,
+                    node: route,
+                    kubelet_minor: None,
+                },
+            },
+        );
+        scene.judge.on_node_request_end(&node, false);
         assert!(!scene.node().node_requests.is_denied(at(100)));
     }
     assert!(scene.node().echoed_since(at(95)));
@@ -78,9 +86,19 @@ fn controls_count_as_failing_only_while_no_accepted_one_is_unanswered() {
 
 fn set_route(scene: &mut Scene, number: u64, route: NodeRoute, minor: u8) {
     let name = scene.peer(number).name().clone();
-    let mut routes = Routes::new(true, route);
+    let mut routes = Routes {
+        agent_runs: true,
+        node: route,
+        kubelet_minor: None,
+    };
     routes.kubelet_minor = Some(minor);
-    scene.judge.set_routes(at(100), &name, routes);
+    scene.judge.handle(
+        at(100),
+        crate::Input::Routes {
+            node: name.clone(),
+            routes,
+        },
+    );
 }
 
 /// The nodes 0 and 3 have kubelet 1.39, node 2 has 1.40, and node 0 has been asked since 50 s.

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::MemberChange;
-use crate::takeover::explains_disruption;
+use crate::asking::takeover::explains_disruption;
 
 /// Another aggregator runs on the crashed node.
 fn crashed_aggregator() -> Scene {

@@ -67,7 +67,11 @@ fn a_sample_does_not_answer_for_a_suspect_whose_request_waits_for_the_client() {
             let echoes = with(scene, tick).judge.echoes;
             echoes.sample_unanswered(scene.node()).is_some()
         },
-        &[|scene| scene.judge.set_request_backlog(true)],
+        &[|scene| {
+            scene
+                .judge
+                .handle(at(100), crate::Input::RequestBacklog(true))
+        }],
     );
 }
 

@@ -1,6 +1,6 @@
 //! The rounds of verification, and which agents a quorum check polls.
 
-use swimlet_protocol::frame::SUBJECTS_MAX;
+use swimlet_protocol::SUBJECTS_MAX;
 
 use super::*;
 use crate::constants::{ADDRESSES_MAX, DIRECT_CHECK_INTERVAL};

@@ -1,7 +1,7 @@
 use super::*;
 use crate::SeenShare;
 use crate::rules::judge;
-use crate::tests::{each_causes, each_prevents, lasting, since, with};
+use crate::tests::{at, each_causes, each_prevents, lasting, secs, since, with};
 
 /// A mark that is due.
 #[derive(Clone)]
@@ -52,7 +52,7 @@ fn crash(change: fn(&mut Due)) -> Due {
 
 #[test]
 fn a_request_that_a_stalled_watch_may_hide_is_no_chance_to_object() {
-    let due = crash(|due| due.facts.kubelet.watch_may_be_stalled = true);
+    let due = crash(|due| due.facts.kubelet.unanswered.signs.watch_may_be_stalled = true);
     assert_eq!(due.chance(), ChanceToObject::AwaitsRenewal);
 }
 
@@ -88,7 +88,7 @@ fn the_time_before_an_election_or_in_an_api_outage_is_no_chance_to_object() {
 
 #[test]
 fn a_silent_kubelet_does_not_override_an_operator() {
-    let mut due = crash(|due| due.facts.kubelet.silent = Silent::ByBreakerWait);
+    let mut due = crash(|due| due.facts.kubelet.set_silent(Silent::ByBreakerWait));
     due.limits.is_paused = true;
     assert_eq!(due.held_by(), Some(Rule::Paused));
     due.limits.is_on_hold = true;
@@ -106,11 +106,11 @@ fn a_leader_in_a_minority_marks_nothing_that_a_partition_could_explain() {
         Due::is_held,
         &[
             |due| due.mark.rule = Rule::AgentSaysKubeletFails,
-            |due| due.facts.kubelet.silent = Silent::ByBreakerWait,
+            |due| due.facts.kubelet.set_silent(Silent::ByBreakerWait),
             |due| due.facts.turn_off(Off::Quorum),
         ],
     );
-    due.facts.kubelet.silent = Silent::ByBreakerWait;
+    due.facts.kubelet.set_silent(Silent::ByBreakerWait);
     due.mark.rule = Rule::HeartbeatExpired;
     assert!(due.is_held(), "heartbeats alone lift no breaker");
 }
@@ -153,4 +153,102 @@ fn the_grace_period_does_not_cut_short_a_request_through_the_node() {
         |due| due.chance() == ChanceToObject::Given,
         &[|due| due.facts.kubelet.node_try = Some(lasting(45))],
     );
+}
+
+/// The leader does not ask through the Node while the pod can be asked, so that wait would never end.
+#[test]
+fn only_a_host_that_answers_waits_for_a_request_through_its_node() {
+    each_causes(
+        &crash(|due| due.facts.kubelet.may_answer_through_node = true),
+        |due| due.chance() == ChanceToObject::AwaitsEcho,
+        &[
+            |due| due.mark.verdict = Verdict::KubeletDown,
+            |due| due.mark.verdict = Verdict::ApiCutOff,
+        ],
+    );
+}
+
+#[test]
+fn neither_a_full_pool_nor_an_unconfirmed_zone_blocks_what_kubernetes_would_mark() {
+    for due in [
+        crash(|due| due.limits.is_pool_full = true),
+        crash(|due| due.facts.extent = Extent::Many),
+    ] {
+        each_prevents(
+            &due,
+            Due::is_held,
+            &[
+                |due| due.facts.kubelet.set_silent(Silent::ByBreakerWait),
+                |due| due.mark.verdict = Verdict::HeartbeatSilent,
+            ],
+        );
+    }
+}
+
+#[test]
+fn a_flapping_quorum_does_not_postpone_a_mark_that_no_partition_explains() {
+    fn waits(due: &Due) -> bool {
+        let recent = with(&Disruptions::default(), |recent| recent.lost_quorum = true);
+        stale_view(&due.facts, recent, Some(due.mark))
+    }
+    each_prevents(
+        &crash(|_| ()),
+        waits,
+        &[
+            |due| due.facts.kubelet.set_silent(Silent::ByBreakerWait),
+            |due| due.mark.rule = Rule::AgentSaysKubeletFails,
+        ],
+    );
+}
+
+/// A kubelet that has lost the API server together with many others.
+fn one_of_many() -> Due {
+    crash(|due| {
+        due.facts = Facts::cut_off_from_api();
+        due.mark = judge(&due.facts).unwrap();
+        due.limits.has_shared_cause = true;
+    })
+}
+
+#[test]
+fn a_shared_cause_holds_only_nodes_whose_pods_may_still_serve() {
+    assert!(!crash(|due| due.limits.has_shared_cause = true).is_held());
+    let mut due = with(&one_of_many(), |due| {
+        due.mark.verdict = Verdict::KubeletDown
+    });
+    each_causes(
+        &due,
+        Due::is_held,
+        &[
+            |due| due.facts.kubelet.has_host_lost_api = true,
+            |due| due.limits.have_most_kubelets_failed = true,
+        ],
+    );
+    due.limits.have_most_kubelets_failed = true;
+    due.facts.has_agent_stopped = true;
+    assert!(!due.is_held(), "its containers have probably stopped too");
+}
+
+#[test]
+fn a_shared_cause_expires_only_for_a_kubelet_that_ignores_requests() {
+    for (silent, until, is_held) in [
+        (Silent::ByRequest, 649, true),
+        (Silent::ByRequest, 650, false),
+        (Silent::ByHeartbeats, 650, true),
+    ] {
+        let mut due = one_of_many();
+        due.facts.kubelet.set_silent(silent);
+        due.facts.fail_until(until);
+        assert_eq!(due.is_held(), is_held, "{silent:?} until {until} s");
+    }
+    for (ignored_for, is_held) in [(45, true), (46, false)] {
+        let mut due = one_of_many();
+        due.facts.expiry = Some(Expiry {
+            silence: Silence::between(at(0), at(900)),
+            through_pod: secs(ignored_for),
+            through_node: None,
+            missed_renewals: true,
+        });
+        assert_eq!(due.is_held(), is_held, "last resort, {ignored_for} s");
+    }
 }

@@ -1,0 +1,86 @@
+//! The way from the mark of a node's replicas to their restore.
+
+use swimlet_protocol::Moment;
+
+use crate::constants::{RESTORE_AFTER, RESTORE_WITHIN, ROUND_INTERVAL_FAST};
+use crate::interface::output::PodOrder;
+
+/// How far the restore of a node's replicas has come.
+///
+/// Any packet ends a silence, but it may have been queued since before the host failed. So the leader sends
+/// the agent a probe of its own, which only a running agent can answer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Restore {
+    /// This leader has marked no replica.
+    #[default]
+    NotNeeded,
+    /// Its agent has restarted or its machine was off, so only its kubelet knows which pods run.
+    Forbidden,
+    /// Replicas are marked, and the host is not back.
+    AwaitsHost,
+    /// The host seems to be back since `since`.
+    AwaitsAnswer { since: Moment, probed_at: Moment },
+    /// The agent has answered a probe from after its return.
+    Answered { at: Moment },
+}
+
+impl Restore {
+    pub(crate) const fn record_mark(&mut self) {
+        if !matches!(self, Self::Forbidden) {
+            *self = Self::AwaitsHost;
+        }
+    }
+
+    /// Requires another answer, because the host may have failed again.
+    pub(crate) const fn void_answer(&mut self) {
+        if matches!(self, Self::AwaitsAnswer { .. } | Self::Answered { .. }) {
+            *self = Self::AwaitsHost;
+        }
+    }
+
+    /// Moves on while the host seems to be back. `verified_at` is when the latest probe that its agent has
+    /// answered was sent. Returns whether to probe it now.
+    pub(crate) fn advance(&mut self, now: Moment, verified_at: Option<Moment>) -> bool {
+        let probing = |since| Self::AwaitsAnswer {
+            since,
+            probed_at: now,
+        };
+        let next = match *self {
+            Self::AwaitsHost => probing(now),
+            Self::AwaitsAnswer { since, .. } | Self::Answered { at: since }
+                if now.since(since) > RESTORE_WITHIN =>
+            {
+                Self::NotNeeded
+            }
+            Self::AwaitsAnswer { since, .. } if verified_at >= Some(since) => {
+                Self::Answered { at: now }
+            }
+            Self::AwaitsAnswer { since, probed_at }
+                if now.since(probed_at) >= ROUND_INTERVAL_FAST =>
+            {
+                probing(since)
+            }
+            _ => return false,
+        };
+        *self = next;
+        matches!(next, Self::AwaitsAnswer { .. })
+    }
+
+    /// Whether the next step is only a round trip or a moment away.
+    pub(crate) fn is_imminent(self, now: Moment) -> bool {
+        match self {
+            Self::AwaitsAnswer { .. } => true,
+            Self::Answered { at } => now.since(at) < RESTORE_AFTER,
+            _ => false,
+        }
+    }
+
+    /// The order for the pods of a node that is not being marked.
+    pub(crate) fn order(self, now: Moment) -> PodOrder {
+        match self {
+            Self::NotNeeded | Self::Forbidden => PodOrder::Leave,
+            Self::Answered { .. } if !self.is_imminent(now) => PodOrder::Restore,
+            _ => PodOrder::Wait,
+        }
+    }
+}

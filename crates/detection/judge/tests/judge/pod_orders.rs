@@ -1,0 +1,209 @@
+//! The two steps with default settings, the restore, and the pods of a Node that is Unknown.
+
+use swimlet_judge::{
+    Input, Lifecycle, Mode, Output, PodOrder::Leave, PodOrder::Mark, PodOrder::Restore,
+    PodOrder::Wait, Profile, ReadyStatus, Verdict,
+};
+use swimlet_protocol::Role;
+
+use super::delay::{after_a_crash, delayed};
+use super::fake_cluster::{FakeCluster, Kubelet, key, millis, node_name, secs};
+
+fn healthy() -> FakeCluster {
+    FakeCluster::of(12, &["a", "b", "c"], Profile::Default)
+}
+
+fn has_had(cluster: &FakeCluster, order: swimlet_judge::PodOrder) -> bool {
+    cluster.orders.iter().any(|it| it.2 == order)
+}
+
+#[test]
+fn a_delay_brings_the_replicas_forward_but_never_the_node() {
+    for (profile, delay, replicas, node) in [
+        (Profile::Default, 40, 2..4, 40..43),
+        (Profile::Default, 1, 2..4, 4..6),
+        (Profile::Default, 0, 4..6, 4..6),
+        (Profile::Fast, 0, 2..4, 2..4),
+        (Profile::Cautious, 40, 15..17, 40..43),
+    ] {
+        let (mut cluster, mut policy) = (healthy(), delayed(Mode::Enforce));
+        (policy.profile, policy.node_mark_delay) = (profile, secs(delay));
+        cluster.set_policy("n3", Some(policy));
+        let failed_at = cluster.now;
+        cluster.kill("n3");
+        cluster.run(secs(45));
+        let ordered = cluster.orders[0].0.since(failed_at);
+        let marked = cluster.marked_after("n3", failed_at).unwrap();
+        let case = format!("{profile:?} with {delay} s: {ordered:?}, {marked:?}");
+        assert!(replicas.contains(&ordered.as_secs()), "{case}");
+        assert!(node.contains(&marked.as_secs()), "{case}");
+        assert_eq!(cluster.order("n3"), Mark);
+    }
+}
+
+#[test]
+fn the_leaders_stalls_lengthen_the_delay_but_do_not_restart_it() {
+    let mut cluster = after_a_crash(Mode::Enforce);
+    let failed_at = cluster.now.before(secs(10));
+    for _ in 0..3 {
+        cluster.stop(secs(2));
+        cluster.run(secs(13));
+    }
+    let marked = cluster.marked_after("n3", failed_at).unwrap();
+    assert!((secs(45)..secs(50)).contains(&marked), "{marked:?}");
+}
+
+#[test]
+fn an_announced_shutdown_ends_the_delay_once_the_host_is_silent() {
+    let mut cluster = healthy();
+    cluster.set_policy("n3", Some(delayed(Mode::Enforce)));
+    let host = cluster.host("n3");
+    host.lifecycle = vec![Lifecycle::GracefulNodeShutdownInProgress];
+    host.ready.as_mut().unwrap().status = ReadyStatus::False;
+    host.reports_status = false;
+    cluster.send_node("n3");
+    cluster.run(secs(20));
+    assert!(cluster.orders.is_empty());
+    let off_at = cluster.now;
+    cluster.kill("n3");
+    cluster.run(secs(10));
+    assert!(cluster.marked_after("n3", off_at).unwrap() >= secs(4));
+}
+
+#[test]
+fn the_open_cases_are_listed_only_while_replicas_depend_on_them() {
+    let mut cluster = after_a_crash(Mode::Enforce);
+    let only_n3 = Output::OpenCases([node_name("n3")].into());
+    assert_eq!(cluster.outputs.last(), Some(&only_n3));
+    cluster.run(secs(35));
+    cluster.outputs.clear();
+    cluster.run(secs(5));
+    assert_eq!(cluster.outputs, []);
+}
+
+#[test]
+fn replicas_are_restored_within_a_second_of_their_host() {
+    let mut cluster = after_a_crash(Mode::Enforce);
+    cluster.host("n3").power = true;
+    cluster.run_until(secs(1), |cluster| cluster.order("n3") == Restore);
+    cluster.run(secs(35));
+    let orders = Vec::from_iter(cluster.orders.iter().map(|it| it.2));
+    assert_eq!(orders, [Mark, Wait, Restore, Leave]);
+    assert!(cluster.writes.is_empty());
+}
+
+#[test]
+fn an_old_packet_restores_nothing() {
+    let mut cluster = after_a_crash(Mode::Enforce);
+    let (node, age) = (key(Role::Agent, "n3"), millis(0));
+    cluster.feed(Input::Heard { node, age });
+    cluster.run(secs(60));
+    assert!(has_had(&cluster, Wait) && !has_had(&cluster, Restore));
+    assert_eq!(cluster.marks("n3"), [Verdict::Unreachable]);
+}
+
+#[test]
+fn each_condition_alone_prevents_a_restore() {
+    let changes: [fn(&mut FakeCluster); 5] = [
+        |cluster| cluster.feed(Input::AgentStarted(key(Role::Agent, "n3"))),
+        |cluster| cluster.host("n3").frozen_verifier = true,
+        |cluster| cluster.run(secs(35)),
+        |cluster| {
+            cluster.feed(Input::Leadership(false));
+            cluster.run(secs(1));
+            cluster.feed(Input::Leadership(true));
+        },
+        |cluster| {
+            let node = cluster.node_ref("n3");
+            cluster.api_works = false;
+            assert!(cluster.prove_off(&node, secs(0)));
+        },
+    ];
+    for (index, change) in changes.into_iter().enumerate() {
+        let mut cluster = after_a_crash(Mode::Enforce);
+        change(&mut cluster);
+        cluster.host("n3").power = true;
+        cluster.run(secs(20));
+        assert_eq!(cluster.verdict("n3"), Verdict::Alive, "change {index}");
+        assert!(!has_had(&cluster, Restore), "change {index}");
+    }
+}
+
+#[test]
+fn a_restore_ends_when_the_agent_reports_that_its_kubelet_fails() {
+    let mut cluster = after_a_crash(Mode::Enforce);
+    (cluster.host("n3").power, cluster.host("n3").kubelet) = (true, Kubelet::Killed);
+    cluster.run(secs(15));
+    assert_eq!(cluster.order("n3"), Wait);
+}
+
+/// A marked node whose host is back, and whose kubelet has not reverted the mark yet.
+fn back_under_our_mark() -> FakeCluster {
+    let mut cluster = healthy();
+    cluster.kill("n3");
+    cluster.run(secs(600));
+    assert_eq!(cluster.order("n3"), Mark);
+    (cluster.host("n3").power, cluster.host("n3").deaf_watch) = (true, true);
+    cluster.host("n3").reports_status = false;
+    cluster.host("n3").reverts_marks = false;
+    cluster.run_until(secs(11), |cluster| cluster.order("n3") == Leave);
+    cluster
+}
+
+#[test]
+fn the_pods_under_our_mark_are_spared_while_the_kubelet_runs() {
+    let mut cluster = back_under_our_mark();
+    cluster.orders.clear();
+    cluster.run(secs(120));
+    assert!(!cluster.is_ready("n3") && cluster.orders.is_empty());
+}
+
+/// Kubernetes alone takes at least 40 s.
+#[test]
+fn the_pods_under_our_mark_are_marked_again_when_the_node_fails_again() {
+    let failures: [fn(&mut FakeCluster); 4] = [
+        |cluster| cluster.kill("n3"),
+        |cluster| cluster.host("n3").kubelet = Kubelet::Killed,
+        |cluster| cluster.host("n3").reaches_api = false,
+        |cluster| cluster.host("n3").heartbeats_stopped = true,
+    ];
+    for fail in failures {
+        let mut cluster = back_under_our_mark();
+        cluster.run(secs(1));
+        fail(&mut cluster);
+        cluster.run_until(secs(35), |cluster| cluster.order("n3") == Mark);
+        assert_eq!(cluster.marks("n3").len(), 1);
+    }
+}
+
+pub(crate) fn marked_by_another(cluster: &mut FakeCluster, name: &str, reason: &str) {
+    let ready = cluster.host(name).ready.as_mut().unwrap();
+    (ready.status, ready.reason) = (ReadyStatus::Unknown, reason.to_owned());
+    cluster.host(name).heartbeats_stopped = true;
+    cluster.send_node(name);
+}
+
+#[test]
+fn the_pods_under_another_writers_unknown_are_marked_only_while_the_host_is_silent() {
+    let mut cluster = healthy();
+    marked_by_another(&mut cluster, "n3", "SetByAnotherTool");
+    cluster.host("n3").kubelet = Kubelet::Killed;
+    cluster.run(secs(90));
+    assert!(cluster.orders.is_empty());
+    cluster.kill("n3");
+    cluster.run_until(secs(10), |cluster| cluster.order("n3") == Mark);
+    cluster.feed(Input::Leadership(false));
+    cluster.run_until(secs(2), |cluster| cluster.order("n3") == Leave);
+}
+
+/// A partitioned leader must not mark the pods on the other side.
+#[test]
+fn a_circuit_breaker_spares_them_unless_kubernetes_saw_the_heartbeats_stop() {
+    let mut cluster = healthy();
+    marked_by_another(&mut cluster, "n3", "SetByAnotherTool");
+    marked_by_another(&mut cluster, "n6", "NodeStatusUnknown");
+    cluster.update_hosts([0, 3, 6, 9], |host| host.power = false);
+    cluster.run(secs(20));
+    assert!(cluster.brakes().graded);
+    assert_eq!((cluster.order("n3"), cluster.order("n6")), (Leave, Mark));
+}
