@@ -42,13 +42,15 @@
 //! [`Action::Release`] with an empty holder and a duration of 1 s; each under the precondition of
 //! the version that was read or written last, whose failure is [`Seen::Conflict`].
 
+mod outages;
+
 use std::time::Duration;
 
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use swimlet_protocol::Moment;
 
-use super::outages::Outages;
+use self::outages::Outages;
 
 /// The election's durations.
 ///
@@ -441,7 +443,9 @@ impl Election {
             || self.expires().is_some_and(|expires| expires <= now)
     }
 
-    pub(super) fn suspects_holder(&self) -> bool {
+    /// Whether a quorum finds the host of the Lease's holder silent.
+    #[must_use]
+    pub fn suspects_holder(&self) -> bool {
         let holder = self
             .record()
             .and_then(|record| record.holder.rsplit_once('_'));

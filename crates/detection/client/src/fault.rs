@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use kube::core::Status;
-
 /// A failed API server call, classified by how to react.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
@@ -99,72 +97,4 @@ impl Fault {
     pub fn is_answer(&self) -> bool {
         !matches!(self, Self::Timeout(_) | Self::Transport(_))
     }
-}
-
-impl From<kube::Error> for Fault {
-    fn from(error: kube::Error) -> Self {
-        match error {
-            kube::Error::Api(status) => Self::from(*status),
-            other => Self::Transport(truncate(&with_causes(&other))),
-        }
-    }
-}
-
-impl From<Status> for Fault {
-    fn from(status: Status) -> Self {
-        let after = status
-            .details
-            .as_ref()
-            .map(|details| details.retry_after_seconds)
-            .filter(|seconds| *seconds > 0)
-            .map(|seconds| Duration::from_secs(seconds.into()));
-        let message = truncate(&status.message);
-        match status.code {
-            401 => Self::Unauthorized { message },
-            403 => Self::Forbidden { message },
-            404 => Self::NotFound,
-            409 if status.reason == "AlreadyExists" => Self::AlreadyExists,
-            409 => Self::Conflict,
-            410 => Self::Expired,
-            code @ (429 | 500..) => Self::Busy {
-                code,
-                message,
-                after,
-            },
-            code => Self::Refused { code, message },
-        }
-    }
-}
-
-/// Awaits a call with the timeout `limit`.
-///
-/// # Errors
-/// The call's error, or [`Fault::Timeout`].
-pub async fn timed<T>(
-    limit: Duration,
-    call: impl Future<Output = Result<T, kube::Error>>,
-) -> Result<T, Fault> {
-    match tokio::time::timeout(limit, call).await {
-        Ok(result) => result.map_err(Fault::from),
-        Err(_) => Err(Fault::Timeout(limit)),
-    }
-}
-
-/// Formats an error with its causes, because the outermost messages of kube and hyper are vague.
-fn with_causes(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(inner) = cause {
-        let message = inner.to_string();
-        if !text.contains(&message) {
-            text.push_str(": ");
-            text.push_str(&message);
-        }
-        cause = inner.source();
-    }
-    text
-}
-
-fn truncate(message: &str) -> String {
-    message.chars().take(256).collect()
 }

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use swimlet_protocol::{MemberKey, Moment};
-use swimlet_verdict::table::{Agent, Heartbeats, Port};
-use swimlet_verdict::{
-    Decision, Evidence, NodeRef, NodeSeen, ReadyCondition, ReadyStatus, Rule, Verdict,
+use swimlet_judge::{
+    Agent, Decision, Evidence, Heartbeats, NodeRef, NodeSeen, Port, ReadyCondition, ReadyStatus,
+    Rule, Verdict,
 };
+use swimlet_protocol::{MemberKey, Moment};
 
 pub(crate) fn ready(status: ReadyStatus) -> ReadyCondition {
     ReadyCondition {
@@ -42,6 +42,8 @@ pub(crate) fn decision() -> Decision {
         episode: 1,
         verdict: Verdict::Unreachable,
         node_mark_in: None,
+        policy: None,
+        is_overdue: false,
         evidence: Evidence {
             began: Moment::ORIGIN,
             stood: Duration::from_secs(4),

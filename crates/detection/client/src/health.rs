@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
+use swimlet_judge::ApiHealth;
 use swimlet_protocol::Moment;
-use swimlet_verdict::ApiHealth;
 
 /// Consecutive failures that count as an outage. A single one may be a connection closed by a load
 /// balancer, a rolling restart or a lost packet, and an outage resets all of the judge's failure
@@ -15,7 +15,7 @@ const FAILURES_MIN: u32 = 2;
 /// 2 s periods.
 const UNANSWERED_MAX: Duration = Duration::from_secs(4);
 
-/// Derives the API server's health, as sent in [`swimlet_verdict::Input::Api`], from the results of
+/// Derives the API server's health, as sent in [`swimlet_judge::Input::Api`], from the results of
 /// successive calls.
 #[derive(Clone, Copy, Debug)]
 pub struct CallHealth {

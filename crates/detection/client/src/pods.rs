@@ -1,20 +1,21 @@
 //! Whose pods to mark and when, as a state machine without I/O. The simulator drives it too.
 //!
-//! | An outage begins with | Its pods are marked | It ends when |
+//! The judge gives each node a [`PodOrder`]. While that is [`PodOrder::Mark`], this machine has the pods of
+//! the node's *outage* marked:
+//!
+//! | An outage begins with | It covers | It ends when |
 //! | --- | --- | --- |
-//! | swimlet's Unknown | at once, or 15 s after an API outage | the condition changes |
-//! | another writer's Unknown | while the judge finds the node unreachable | the condition changes |
-//! | a decision whose Node must wait | while the judge keeps confirming it | it is withdrawn, or the Node is Unknown |
+//! | a decision whose Node must wait | the node's replicas | the order changes, or the Node is Unknown |
+//! | swimlet's Unknown | all its pods, and those that become Ready again | the condition changes |
+//! | another writer's Unknown | all its pods | the condition changes |
 //!
 //! Followers track outages too, so a new leader finishes what its predecessor left. The driver runs
 //! the passes of [`PodMarks::due`], and checks [`PodMarks::may_mark`] before each patch.
 //!
-//! `restore.rs` undoes the marks after a brief outage.
-
-#![cfg_attr(
-    not(feature = "test-hooks"),
-    allow(unreachable_pub, reason = "exported only for the simulator")
-)]
+//! Kubernetes marks no pods under swimlet's Unknown, and a kubelet may revert the marks of its pods and fail
+//! before it reverts its Node's. So the pods of such a Node are listed again and again.
+//!
+//! `restore.rs` undoes the marks of replicas.
 
 mod outage;
 mod restore;
@@ -24,18 +25,14 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swimlet_judge::{ApiHealth, Decision, Mode, NodeRef, NodeSeen, NodeUid, PodOrder};
 use swimlet_protocol::{Backoff, Moment, NodeName};
-use swimlet_verdict::{ApiHealth, Decision, Mode, NodeRef, NodeSeen, NodeUid, Verdict};
 
-use self::outage::Cause;
+pub(crate) use self::outage::Cause;
 pub use self::outage::{Check, Outage};
-use self::restore::Absence;
-pub use self::restore::{MarkedPod, OBSERVE_EVERY, Restore};
+pub use self::restore::{MarkedPod, Restore};
 use crate::limits::{NODES_AT_ONCE, RETRY_AFTER_MAX};
 
-/// How long a Node's pods are left alone after its agent answers again. A running kubelet reverts
-/// the Unknown within about 10 s.
-pub const SPARED_FOR: Duration = Duration::from_secs(30);
 /// The maximum age of the live Node read on which a pod's patch relies. If the kubelet reverts the
 /// mark, patches stop within this time even if the watch lags.
 pub const NODE_READ_AGE_MAX: Duration = Duration::from_secs(2);
@@ -48,14 +45,18 @@ const OUTDATED_AFTER: Duration = Duration::from_secs(10);
 const REVERTS_AWAITED_MAX: u8 = 3;
 /// How long a Node's pods wait for the marks of other Nodes, which can take minutes behind a slow API server.
 const BACKLOG_WAIT: Duration = Duration::from_secs(30);
-/// How long a decision permits pod writes unless the judge confirms it again. That happens at least
-/// every 2 s, so only a stalled judge lets it expire.
-const CONFIRMED_FOR: Duration = Duration::from_secs(3);
+/// How long the judge's orders about replicas count after its latest tick. Only a stalled judge lets that expire.
+const ORDERS_VALID_FOR: Duration = Duration::from_secs(3);
+/// How long a pod that is Ready again under swimlet's Unknown stays so. Its kubelet ran, and a running one
+/// reverts the Node within two status loops.
+const REVERTED_WITHIN: Duration = Duration::from_secs(22);
+/// How often a marked Node's pods are listed. With [`REVERTED_WITHIN`], it is less than Kubernetes' 40 s.
+const RECHECK_EVERY: Duration = Duration::from_secs(10);
+/// The least time between those lists, whichever Nodes they are for.
+const RECHECK_SPACING: Duration = Duration::from_millis(500);
 /// The least delay between two lists of a blocked Node's pods, per unfinished Node. It limits these
 /// lists to ten per second, however many Nodes a pause blocks.
 const RELIST_SPACING: Duration = Duration::from_millis(100);
-/// The time in which a restore's last patch ends, and reaches a lagging watch cache.
-const SECOND_LIST_AFTER: Duration = Duration::from_secs(10);
 
 /// The driver's clock and permissions.
 #[derive(Clone, Copy)]
@@ -73,7 +74,7 @@ pub struct Now<'a> {
 pub enum PassEnd {
     /// Every pod was handled, and this many were marked.
     Done(usize),
-    /// It found Ready pods, and writes were not allowed when it began.
+    /// It found Ready pods, and may not mark them yet.
     Blocked,
     /// The live read or [`PodMarks::may_mark`] stopped it.
     Interrupted,
@@ -84,10 +85,15 @@ pub enum PassEnd {
 /// The outages of all Nodes. The Node cache bounds its size.
 #[derive(Debug, Default)]
 pub struct PodMarks {
-    /// Every Node that exists, which includes those of `outages` and `absences`.
+    /// Every Node that exists, which includes those of `outages`.
     nodes: BTreeMap<NodeUid, KnownNode>,
     outages: BTreeMap<NodeUid, State>,
-    absences: BTreeMap<NodeUid, Absence>,
+    /// The nodes whose order is [`PodOrder::Restore`].
+    returned: BTreeSet<NodeRef>,
+    /// The nodes with an open case, and when the judge last listed them.
+    open_cases: BTreeSet<NodeName>,
+    judged_at: Option<Moment>,
+    next_recheck: Moment,
     /// The passes in progress. One may outlast its outage.
     running: usize,
     /// The restores in progress.
@@ -100,24 +106,30 @@ pub struct PodMarks {
     seed: u64,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct KnownNode {
     is_on_hold: bool,
+    order: PodOrder,
+    /// The replicas that this leader has marked and not restored; at most the node's pods.
+    marked: Vec<MarkedPod>,
+    /// No restore begins before this time, after one that did not finish.
+    restore_at: Moment,
 }
 
 #[derive(Debug)]
 struct State {
     outage: Outage,
     seen_at: Moment,
-    /// When the node was last known to have failed; `None` while another writer's Unknown is unconfirmed.
-    confirmed_at: Option<Moment>,
-    spared_until: Option<Moment>,
+    /// When the latest pass ended, or else `seen_at`.
+    listed_at: Moment,
+    /// How many pods the latest list showed as Ready, less those marked since.
+    ready_pods: Option<usize>,
+    /// Whether further Ready pods would be the work of their kubelet.
+    may_be_reverted: bool,
+    /// Whether the latest pass began only to look for such pods, and no order has come since.
+    is_recheck: bool,
     revert_awaited_until: Option<Moment>,
     reverts_awaited: u8,
-    /// Whether a list has shown a Ready pod. Another writer may have marked them all.
-    had_ready_pods: bool,
-    /// Whether a restore has begun since the last complete pass. A cached list may not show it yet.
-    needs_second_list: bool,
     stage: Stage,
     backoff: Backoff,
 }
@@ -144,8 +156,8 @@ impl PodMarks {
 
     /// Records a Node from the watch. Its Ready condition may begin or end an outage.
     pub fn node_updated(&mut self, now: Moment, seen: &NodeSeen) {
-        let (uid, is_on_hold) = (seen.node.uid.clone(), seen.hold);
-        self.nodes.insert(uid, KnownNode { is_on_hold });
+        let node = self.nodes.entry(seen.node.uid.clone()).or_default();
+        node.is_on_hold = seen.hold;
         if let Some(outage) = Outage::new(&seen.node, seen.ready.as_ref()) {
             self.begin(now, &seen.node, outage.cause);
         } else if !self.outage(&seen.node).is_some_and(Outage::is_pods_only) {
@@ -157,7 +169,7 @@ impl PodMarks {
     pub fn node_removed(&mut self, node: &NodeRef) {
         self.nodes.remove(&node.uid);
         self.outages.remove(&node.uid);
-        self.absences.remove(&node.uid);
+        self.returned.remove(node);
     }
 
     /// Records this aggregator's mark of a Node, so that its pods need not wait for the watch.
@@ -184,67 +196,44 @@ impl PodMarks {
     /// Records a decision that has passed the writer's checks, and whose Node must wait.
     pub fn pods_only(&mut self, now: Moment, decision: &Decision, is_withdrawn: bool) {
         let node = &decision.node;
-        if is_withdrawn {
-            self.confirm_decision(now, node, false);
-        } else if self.outage(node).is_none_or(Outage::is_pods_only) {
+        if !is_withdrawn && self.outage(node).is_none_or(Outage::is_pods_only) {
             self.begin(now, node, Cause::Decision(Arc::new(decision.clone())));
         }
     }
 
-    /// Records a new verdict. `Alive` spares the pods of an Unknown Node for [`SPARED_FOR`], once
-    /// per outage. Returns whether pods begin to wait.
-    pub fn verdict_reached(&mut self, now: Moment, node: &NodeRef, verdict: Verdict) -> bool {
-        if verdict.reason().is_none() {
-            self.confirm_decision(now, node, false);
+    /// Records the judge's new order for a node's pods.
+    pub fn set_order(&mut self, now: Moment, node: &NodeRef, order: PodOrder) {
+        let Some(known) = self.nodes.get_mut(&node.uid) else {
+            return;
+        };
+        if std::mem::replace(&mut known.order, order) == order {
+            return;
+        }
+        self.returned.remove(node);
+        match order {
+            PodOrder::Leave => known.marked = Vec::new(),
+            PodOrder::Restore => drop(self.returned.insert(node.clone())),
+            PodOrder::Mark | PodOrder::Wait => {}
         }
         let Some(state) = self.outages.get_mut(&node.uid) else {
-            return false;
+            return;
         };
-        if state.needs_verdict() && verdict != Verdict::Unreachable {
-            state.confirmed_at = None;
-        }
-        if verdict != Verdict::Alive || state.spared_until.is_some() {
-            return false;
-        }
-        state.spared_until = Some(now + SPARED_FOR);
-        state.stage != Stage::Done
-    }
-
-    /// Returns the Nodes that need [`Self::confirm_decision`] every second.
-    #[must_use]
-    pub fn decisions(&self) -> Vec<NodeRef> {
-        self.select(|state| state.outage.is_pods_only())
-    }
-
-    /// Renews or ends a decision to mark only the Node's pods.
-    pub fn confirm_decision(&mut self, now: Moment, node: &NodeRef, is_current: bool) {
-        let state = self.outages.get_mut(&node.uid);
-        match state.filter(|state| state.outage.is_pods_only()) {
-            Some(state) if is_current => state.confirmed_at = Some(now),
-            Some(_) => drop(self.outages.remove(&node.uid)),
-            None => {}
-        }
-    }
-
-    /// Returns the Nodes that have another writer's Unknown, and may have Ready pods.
-    #[must_use]
-    pub fn awaiting_verdict(&self) -> Vec<NodeRef> {
-        self.select(|state| state.needs_verdict() && state.stage != Stage::Done)
-    }
-
-    /// Sets which Nodes of [`Self::awaiting_verdict`] the judge finds unreachable.
-    pub fn confirm_unreachable(&mut self, now: Moment, nodes: &[NodeRef]) {
-        let confirmed = BTreeSet::from_iter(nodes.iter().map(|node| &node.uid));
-        for (uid, state) in &mut self.outages {
-            if !state.needs_verdict() {
-                continue;
+        state.is_recheck &= order != PodOrder::Mark;
+        let is_finished = state.stage == Stage::Done && !state.outage.is_own_mark();
+        if order != PodOrder::Mark {
+            state.may_be_reverted = true;
+            if state.outage.is_pods_only() {
+                self.outages.remove(&node.uid);
             }
-            if state.confirmed_at.is_none() && state.stage != Stage::Done {
-                state.stage = Stage::Waiting(now);
-                state.backoff.reset();
-            }
-            state.confirmed_at = confirmed.contains(uid).then_some(now);
+        } else if state.stage != Stage::Running && !is_finished {
+            state.stage = Stage::Waiting(now);
+            state.backoff.reset();
         }
+    }
+
+    /// Records the nodes that have an open case, and that the judge runs.
+    pub fn set_open_cases(&mut self, now: Moment, nodes: BTreeSet<NodeName>) {
+        (self.open_cases, self.judged_at) = (nodes, Some(now));
     }
 
     fn begin(&mut self, now: Moment, node: &NodeRef, cause: Cause) {
@@ -253,20 +242,17 @@ impl PodMarks {
         if is_known || !self.nodes.contains_key(&node.uid) {
             return;
         }
-        if let Some(absence) = self.absences.get_mut(&node.uid) {
-            absence.await_return();
-        }
         self.seed = self.seed.wrapping_add(1);
         let node = node.clone();
         let mut state = State {
-            confirmed_at: (!matches!(cause, Cause::OtherWriter { .. })).then_some(now),
             outage: Outage { node, cause },
             seen_at: now,
-            spared_until: None,
+            listed_at: now,
+            ready_pods: None,
+            may_be_reverted: false,
+            is_recheck: false,
             revert_awaited_until: None,
             reverts_awaited: 0,
-            had_ready_pods: false,
-            needs_second_list: false,
             stage: Stage::Waiting(now),
             backoff: Backoff::new(Duration::from_secs(1), Duration::from_secs(30), self.seed),
         };
@@ -281,7 +267,7 @@ impl PodMarks {
 /// Passes.
 impl PodMarks {
     /// Returns the passes to begin, and when to call again if nothing else changes. While a
-    /// `backlog` of Nodes waits for the writer, only one pass runs, for an outage of 30 s or more.
+    /// `backlog` of Nodes waits for the writer, only one pass for an Unknown runs, if that is 30 s old.
     /// A leader that may not write still lists pods.
     pub fn due(&mut self, now: Now, leads: bool, backlog: usize) -> (Vec<Outage>, Option<Moment>) {
         let mut passes = Vec::new();
@@ -289,30 +275,51 @@ impl PodMarks {
         if !leads || wake.is_some() {
             return (passes, wake);
         }
-        let (at_once, wait) = match backlog {
-            0 => (NODES_AT_ONCE, Duration::ZERO),
-            _ => (1, BACKLOG_WAIT),
-        };
+        let mut wake_at = |due: Moment| wake = Some(wake.map_or(due, |wake| wake.min(due)));
+        let judge_runs = self.judge_runs(now.moment);
+        let mut longest_unlisted: Option<&mut State> = None;
         for (uid, state) in &mut self.outages {
+            let node = &self.nodes[uid];
+            let (at_once, wait) = match backlog {
+                1.. if !state.outage.is_pods_only() => (1, BACKLOG_WAIT),
+                _ => (NODES_AT_ONCE, Duration::ZERO),
+            };
             let due = match state.stage {
-                _ if self.running >= at_once => break,
-                _ if state.confirmed_at.is_none() => continue,
-                Stage::Running | Stage::Done => continue,
-                _ if state.is_spared(now.moment, &self.absences) => continue,
-                Stage::Blocked(_) if state.may_mark(now, &self.nodes[uid]) => {
+                _ if self.running >= NODES_AT_ONCE => break,
+                _ if self.running >= at_once => continue,
+                Stage::Running => continue,
+                Stage::Blocked(_) if state.may_mark(now, node, judge_runs) => {
                     state.backoff.reset();
                     now.moment
                 }
-                Stage::Waiting(due) | Stage::Blocked(due) => due,
+                Stage::Waiting(due) | Stage::Blocked(due) if node.order == PodOrder::Mark => due,
+                _ => {
+                    let is_older = |other: &&mut State| state.listed_at < other.listed_at;
+                    if state.outage.is_own_mark() && longest_unlisted.as_ref().is_none_or(is_older)
+                    {
+                        longest_unlisted = Some(state);
+                    }
+                    continue;
+                }
             };
             let due = due.max(state.seen_at + wait);
             let due = due.max(state.revert_awaited_until.unwrap_or(due));
             if due > now.moment {
-                wake = Some(wake.map_or(due, |wake| wake.min(due)));
+                wake_at(due);
             } else {
-                state.stage = Stage::Running;
                 self.running += 1;
-                passes.push(state.outage.clone());
+                passes.push(state.begin_pass(false));
+            }
+        }
+        if let Some(state) = longest_unlisted.filter(|_| self.running < NODES_AT_ONCE) {
+            let due = self.next_recheck.max(state.listed_at + RECHECK_EVERY);
+            if due > now.moment {
+                wake_at(due);
+            } else {
+                self.next_recheck = now.moment + RECHECK_SPACING;
+                wake_at(self.next_recheck);
+                self.running += 1;
+                passes.push(state.begin_pass(true));
             }
         }
         (passes, wake)
@@ -321,11 +328,29 @@ impl PodMarks {
     /// Returns whether a pod may be patched now, given a recent [`Outage::check`].
     #[must_use]
     pub fn may_mark(&self, now: Now, outage: &Outage) -> bool {
-        let state = self.state(outage);
-        state.is_some_and(|state| {
-            state.may_mark(now, &self.nodes[&outage.node.uid])
-                && !state.is_spared(now.moment, &self.absences)
+        self.state(outage).is_some_and(|state| {
+            let node = &self.nodes[&outage.node.uid];
+            state.may_mark(now, node, self.judge_runs(now.moment))
         })
+    }
+
+    /// Returns whether the node has an open case.
+    #[must_use]
+    pub fn has_open_case(&self, node: &NodeName) -> bool {
+        self.open_cases.contains(node)
+    }
+
+    /// Returns when the failure began for which only replicas are marked.
+    pub fn failed_at(&self, outage: &Outage) -> Option<Moment> {
+        let Cause::Decision(decision) = &outage.cause else {
+            return None;
+        };
+        Some(self.state(outage)?.seen_at.before(decision.evidence.stood))
+    }
+
+    /// Returns whether a pass only checks that no pod has become Ready again.
+    pub fn is_recheck(&self, outage: &Outage) -> bool {
+        self.state(outage).is_some_and(|state| state.is_recheck)
     }
 
     /// Returns whether a live read's age counts from its response, and not from its request. A slow
@@ -336,16 +361,36 @@ impl PodMarks {
         !outage.is_pods_only() && self.state(outage).is_some_and(is_old)
     }
 
-    /// Like [`Self::may_mark`], but never again once the judge has found the node alive: its
-    /// kubelet can revert the mark of a pod, but not that of an endpoint.
-    pub(crate) fn may_mark_endpoints(&self, now: Now, outage: &Outage) -> bool {
-        let spared_until = self.state(outage).and_then(|state| state.spared_until);
-        self.may_mark(now, outage) && spared_until.is_none()
+    /// Records how many Ready pods a pass has listed. Returns whether some have become Ready again, so that
+    /// their kubelet first gets the time to revert the Node's mark too.
+    pub fn found_ready_pods(&mut self, now: Moment, outage: &Outage, count: usize) -> bool {
+        let Some(state) = self.state_mut(outage) else {
+            return false;
+        };
+        let are_more = count > state.ready_pods.replace(count).unwrap_or(0);
+        let are_reverted = are_more && state.may_be_reverted && outage.is_own_mark();
+        if are_reverted {
+            state.revert_awaited_until = Some(now + REVERTED_WITHIN);
+        }
+        are_reverted
     }
 
-    pub(crate) fn found_ready_pods(&mut self, outage: &Outage) {
+    /// Records the mark of a pod, with what its restore would need if it was `Ready=True`.
+    pub fn pod_marked(&mut self, outage: &Outage, pod: Option<MarkedPod>) {
         if let Some(state) = self.state_mut(outage) {
-            state.had_ready_pods = true;
+            state.ready_pods = state.ready_pods.map(|count| count.saturating_sub(1));
+            state.may_be_reverted = true;
+        }
+        let node = self.nodes.get_mut(&outage.node.uid);
+        if let Some(node) = node.filter(|node| node.order != PodOrder::Leave) {
+            node.marked.extend(pod.filter(|_| outage.is_pods_only()));
+        }
+    }
+
+    /// Forgets the earlier marks of replicas that are Ready again.
+    pub fn forget_marks(&mut self, node: &NodeRef, is_ready: impl Fn(&MarkedPod) -> bool) {
+        if let Some(known) = self.nodes.get_mut(&node.uid) {
+            known.marked.retain(|pod| !is_ready(pod));
         }
     }
 
@@ -358,38 +403,56 @@ impl PodMarks {
             let until = now + delay.min(RETRY_AFTER_MAX);
             self.backoff_until = self.backoff_until.max(Some(until));
         }
-        let unfinished = self.outages.values().filter(|state| state.is_unfinished());
-        let spacing = RELIST_SPACING * unfinished.count() as u32;
+        let is_unfinished = |state: &&State| state.stage != Stage::Done;
+        let spacing = match end {
+            PassEnd::Blocked => self.outages.values().filter(is_unfinished).count() as u32,
+            _ => 0,
+        };
         let state = self.state_mut(outage)?;
+        // The same outage may have ended and begun again meanwhile.
+        if state.stage == Stage::Done {
+            return None;
+        }
+        state.listed_at = now;
+        if let PassEnd::Done(_) = end {
+            (state.stage, state.ready_pods) = (Stage::Done, Some(0));
+            state.may_be_reverted = true;
+            state.backoff.reset();
+            return None;
+        }
         let delay = state.backoff.next(retry_after);
         state.stage = match end {
-            _ if state.stage == Stage::Done => Stage::Done,
-            PassEnd::Done(_) if state.needs_second_list => {
-                state.needs_second_list = false;
-                Stage::Waiting(now + SECOND_LIST_AFTER)
-            }
-            PassEnd::Done(_) => Stage::Done,
-            PassEnd::Blocked => {
-                let relist = now + delay.max(spacing);
-                // No input announces the end of that wait.
-                let spared_until = state.spared_until.filter(|until| now < *until);
-                Stage::Blocked(relist.min(spared_until.unwrap_or(relist)))
-            }
-            PassEnd::Interrupted | PassEnd::Failed(_) => Stage::Waiting(now + delay),
+            PassEnd::Blocked => Stage::Blocked(now + delay.max(RELIST_SPACING * spacing)),
+            _ => Stage::Waiting(now + delay),
         };
-        state.is_unfinished().then_some(delay)
+        Some(delay)
     }
 
     /// Returns the failed Nodes that are Unknown, and whose pods are known or assumed to be Ready.
-    pub(crate) fn pending(&self, now: Moment) -> Vec<NodeRef> {
-        self.select(|state| {
-            let has_ready_pods = state.had_ready_pods || state.outage.is_own_mark();
-            let is_due = state.is_unfinished() && !state.is_spared(now, &self.absences);
-            is_due && !state.outage.is_pods_only() && has_ready_pods
-        })
+    pub fn pending(&self) -> Vec<NodeRef> {
+        let is_pending = |state: &&State| {
+            let outage = &state.outage;
+            self.nodes[&outage.node.uid].order == PodOrder::Mark
+                && !outage.is_pods_only()
+                && (state.ready_pods).map_or(outage.is_own_mark(), |count| count > 0)
+        };
+        let states = self.outages.values().filter(is_pending);
+        let mut nodes = Vec::from_iter(states.map(|state| state.outage.node.clone()));
+        nodes.sort_by(|left, right| left.name.cmp(&right.name));
+        nodes
     }
 
-    pub(crate) fn outage(&self, node: &NodeRef) -> Option<&Outage> {
+    /// Returns the replicas that this leader has marked on the node, unless a pass is marking more.
+    pub fn marked_replicas(&self, node: &NodeRef) -> &[MarkedPod] {
+        let state = self.outages.get(&node.uid);
+        let is_running = state.is_some_and(|state| state.stage == Stage::Running);
+        let known = self.nodes.get(&node.uid).filter(|_| !is_running);
+        known.map_or(&[], |known| &known.marked)
+    }
+
+    /// Returns the Node's current outage.
+    #[must_use]
+    pub fn outage(&self, node: &NodeRef) -> Option<&Outage> {
         Some(&self.outages.get(&node.uid)?.outage)
     }
 
@@ -403,27 +466,22 @@ impl PodMarks {
         state.filter(|state| state.outage == *outage)
     }
 
-    fn select(&self, is_wanted: impl Fn(&&State) -> bool) -> Vec<NodeRef> {
-        let states = self.outages.values().filter(is_wanted);
-        let mut nodes = Vec::from_iter(states.map(|state| state.outage.node.clone()));
-        nodes.sort_by(|left, right| left.name.cmp(&right.name));
-        nodes
+    fn judge_runs(&self, now: Moment) -> bool {
+        (self.judged_at).is_some_and(|at| now.since(at) <= ORDERS_VALID_FOR)
+    }
+}
+
+impl KnownNode {
+    fn may_write(&self, now: Now, name: &NodeName) -> bool {
+        now.may_act && !self.is_on_hold && (now.mode_of)(name) == Mode::Enforce
     }
 }
 
 impl State {
-    const fn needs_verdict(&self) -> bool {
-        matches!(self.outage.cause, Cause::OtherWriter { .. })
-    }
-
-    fn is_unfinished(&self) -> bool {
-        self.confirmed_at.is_some() && self.stage != Stage::Done
-    }
-
-    /// Whether the host has returned under swimlet's mark, so that its pods stay Ready for now.
-    fn is_spared(&self, now: Moment, absences: &BTreeMap<NodeUid, Absence>) -> bool {
-        let absence = absences.get(&self.outage.node.uid);
-        self.outage.is_own_mark() && absence.is_some_and(|absence| absence.spares(now))
+    fn begin_pass(&mut self, is_recheck: bool) -> Outage {
+        (self.stage, self.is_recheck) = (Stage::Running, is_recheck);
+        self.may_be_reverted |= is_recheck;
+        self.outage.clone()
     }
 
     /// An API outage keeps a kubelet that has recovered from reverting its mark. So the pods of an old mark
@@ -433,19 +491,16 @@ impl State {
         let until = api_outage.end + UNREVERTED_AFTER;
         let is_outdated = age >= OUTDATED_AFTER && self.seen_at < until;
         if self.outage.is_own_mark() && is_outdated && self.reverts_awaited < REVERTS_AWAITED_MAX {
-            self.revert_awaited_until = Some(until);
+            self.revert_awaited_until = self.revert_awaited_until.max(Some(until));
             self.reverts_awaited += 1;
         }
     }
 
-    fn may_mark(&self, now: Now, node: &KnownNode) -> bool {
-        let still_counts =
-            |at| !self.outage.is_pods_only() || now.moment.since(at) <= CONFIRMED_FOR;
-        now.may_act
-            && !node.is_on_hold
-            && self.confirmed_at.is_some_and(still_counts)
-            && self.spared_until.max(self.revert_awaited_until) <= Some(now.moment)
-            && (now.mode_of)(&self.outage.node.name) == Mode::Enforce
+    fn may_mark(&self, now: Now, node: &KnownNode, judge_runs: bool) -> bool {
+        node.order == PodOrder::Mark
+            && (judge_runs || !self.outage.is_pods_only())
+            && self.revert_awaited_until <= Some(now.moment)
+            && node.may_write(now, &self.outage.node.name)
     }
 }
 

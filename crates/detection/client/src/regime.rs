@@ -7,9 +7,8 @@
 //! | `kubelet` | the heartbeat history of one kubelet |
 //! | `report` | the detected regime and its evidence |
 //! | `signs` | whether anything says that Kubernetes is slow, so that the proof checks must run |
-//! | `controller` | parsing the controller managers' flags |
-//! | `gauge` | reading the controller managers' metrics |
-//! | `task` | the API calls |
+//! | `controller` | what the controller managers' flags say |
+//! | `gauge` | what their metrics say |
 //!
 //! Leases are sampled one at a time: [`LOOKS_BURST`] after a start, and then one per
 //! [`LOOK_INTERVAL`]. Three aggregators together make 0.15 reads per second, whatever the cluster's
@@ -21,23 +20,20 @@ mod kubelet;
 mod observer;
 mod report;
 mod signs;
-mod task;
 
 use std::time::Duration;
 
 pub use self::controller::{Controller, Detection, Source};
-pub use self::kubelet::{IN_TREE_REASON, Look};
+pub use self::gauge::Read;
+pub use self::kubelet::Look;
 pub use self::observer::{Action, Observer};
-pub use self::report::{
-    InTree, LeaseShare, Next, RegimeReport, Rule, StatusReports, UnsafeLeases, Writes, tolerates,
-};
+pub use self::report::{RegimeReport, tolerates};
 pub use self::signs::SourceReport;
-pub(crate) use self::task::{Shared, task};
 
 /// The interval between Lease samples once the initial burst is spent.
-pub const LOOK_INTERVAL: Duration = Duration::from_secs(20);
+pub(crate) const LOOK_INTERVAL: Duration = Duration::from_secs(20);
 /// The size of the initial burst of Lease reads: a sample of 16 kubelets, each read twice.
-pub const LOOKS_BURST: u32 = 32;
+pub(crate) const LOOKS_BURST: u32 = 32;
 /// Kubelets that may await their second sample at once: half of the burst, so that the other half
 /// is left for them.
 const FOLLOW_UPS_MAX: usize = 16;
@@ -86,7 +82,7 @@ const FREQUENT_REPORTS_MIN: u8 = 3;
 const FREQUENT_REPORTS_LAST: Duration = REPORT_FREQUENCY;
 
 /// The shortest default `--node-monitor-grace-period` among the supported releases.
-const GRACE_DEFAULT_MIN: Duration = Duration::from_secs(40);
+pub const GRACE_DEFAULT_MIN: Duration = Duration::from_secs(40);
 /// If the in-tree controller marks a node within this time of its last heartbeat, it has the
 /// default grace period: 50 s, plus its 5 s monitor period and the time of a pass.
 const GRACE_DEFAULT_MAX: Duration = Duration::from_secs(65);

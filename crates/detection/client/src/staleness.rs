@@ -1,7 +1,7 @@
 //! Checks a decision against live reads of its Node and Lease, for the writer and the pod marker.
 
-use swimlet_verdict::{
-    Decision, LeaseRead, NodeSeen, ReadyCondition, ReadyStatus, Verdict, WriteOutcome,
+use swimlet_judge::{
+    Decision, LeaseRead, NodeRef, NodeSeen, ReadyCondition, ReadyStatus, Verdict, WriteOutcome,
 };
 
 /// Returns the outcome of a decision that a live read of its Node invalidates. `None` means that
@@ -14,7 +14,7 @@ use swimlet_verdict::{
 ///
 /// It does no I/O, so a simulator can use it.
 #[must_use]
-pub fn overtaken(fresh: &NodeSeen, decision: &Decision) -> Option<WriteOutcome> {
+pub(crate) fn overtaken(fresh: &NodeSeen, decision: &Decision) -> Option<WriteOutcome> {
     if fresh.node != decision.node {
         return Some(WriteOutcome::Gone);
     }
@@ -44,6 +44,15 @@ fn is_unchanged(now: &ReadyCondition, then: &ReadyCondition) -> bool {
         && now.heartbeat == then.heartbeat
         && now.transition == then.transition
         && now.status != ReadyStatus::Unknown
+}
+
+/// Returns whether a live read of a Node still allows the request that the judge made for `node`.
+#[must_use]
+pub fn may_request(live: &NodeSeen, node: &NodeRef) -> bool {
+    let status = live.ready.as_ref().map(|ready| ready.status);
+    live.node == *node
+        && !(live.hold || live.agentless)
+        && matches!(status, Some(ReadyStatus::True | ReadyStatus::False))
 }
 
 #[cfg(test)]

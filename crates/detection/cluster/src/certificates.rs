@@ -1,4 +1,4 @@
 //! What issuing certificates needs: the stored CA, and the review of tokens.
 
-pub mod tokens;
-pub mod trust;
+pub(crate) mod tokens;
+pub(crate) mod trust;

@@ -1,7 +1,7 @@
 //! The connection to the API server: its configuration, errors, health and permissions.
 
-pub mod access;
-pub mod client;
-pub mod fault;
-pub mod health;
-pub mod kubeconfig;
+pub(crate) mod access;
+pub(crate) mod client;
+pub(crate) mod fault;
+pub(crate) mod kubeconfig;
+pub(crate) mod login;

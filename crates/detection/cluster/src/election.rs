@@ -7,10 +7,8 @@
 //! clock and sending a write. The write's resourceVersion precondition covers that case.
 
 pub(crate) mod authority;
-mod outages;
 mod pause;
 mod standalone;
-pub mod state;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,22 +18,27 @@ use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use kube::api::{Api, PostParams};
-use swimlet_verdict::ApiHealth;
+use swimlet_judge::ApiHealth;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::pause::KnownPause;
+pub use self::pause::pause_value;
 pub use self::standalone::run_for_leader;
-pub use self::state::{Action, Election, Record, Seen, Timing};
 use crate::connection::fault::{self, Fault};
-use crate::connection::health::CallHealth;
 use crate::tasks::clock::Clock;
+use swimlet_client::CallHealth;
+pub use swimlet_client::Timing;
+pub(crate) use swimlet_client::{
+    Election, ElectionAction as Action, LeaseRecord as Record, LeaseSeen as Seen,
+};
 
 /// The annotation on the leader Lease that stops all marking, whichever aggregator leads.
 ///
 /// If it is absent or `false`, marking continues. Any other value, including an empty one, is the
-/// reason for the pause. It is read at each renewal, so it takes effect within one.
+/// reason for the pause. It is read at each renewal, so it takes effect within one. If it starts with
+/// `expires=TIME`, the leader removes it at that time.
 pub const PAUSE_ANNOTATION: &str = "swimlet.dev/pause";
 
 /// Whether this process is the leader, and until when.
@@ -256,10 +259,11 @@ impl Candidate {
                 let Some(base) = &self.base else {
                     return Seen::Conflict;
                 };
-                let lease = Lease {
+                let mut lease = Lease {
                     metadata: base.metadata.clone(),
                     spec: Some(self.spec(action, base.spec.as_ref())),
                 };
+                pause::remove_if_expired(&mut lease, Timestamp::now());
                 let params = PostParams::default();
                 fault::timed(timeout, self.api.replace(&name, &params, &lease)).await
             }

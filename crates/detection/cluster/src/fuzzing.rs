@@ -8,7 +8,6 @@ use kube::core::Status;
 use swimlet_protocol::ClusterId;
 
 use crate::certificates::tokens;
-use crate::connection::fault::Fault;
 use crate::election;
 use crate::objects::lease;
 use crate::objects::node::NodeView;
@@ -32,7 +31,7 @@ pub fn answer(json: &[u8]) {
         let _ = user.and_then(|user| tokens::node_of(&user, "swimlet-agent"));
     }
     if let Ok(status) = serde_json::from_slice::<Status>(json) {
-        let _ = Fault::from(status).to_string();
+        let _ = crate::connection::fault::fault_of_status(status).to_string();
     }
 }
 

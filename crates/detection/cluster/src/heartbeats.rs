@@ -17,16 +17,16 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use self::gate::Gate;
-pub use self::gate::{HeartbeatRequests, HeartbeatRequestsError};
-pub(crate) use self::gate::{Routing, Setting};
-pub use self::node::{NODE_FIELD_MANAGER, Router, may_request, node_request_patch};
+pub use self::gate::HeartbeatRequests;
+pub(crate) use self::node::Router;
+pub use self::node::{NODE_FIELD_MANAGER, node_request_patch};
 pub(crate) use self::requester::RequestQueue;
 use self::requester::Requester;
 pub use self::requester::request_patch;
 use self::watch::PodWatch;
-pub use crate::limits::REQUESTS_AT_ONCE;
 use crate::tasks::context::Context;
 use crate::watches::list_watch::Collection;
+pub use swimlet_client::REQUESTS_AT_ONCE;
 
 /// The selector of the agent DaemonSet.
 pub const AGENTS: &str = "app.kubernetes.io/name=swimlet,app.kubernetes.io/component=agent";
@@ -38,7 +38,6 @@ pub const QUEUED_MAX: usize = 128;
 
 /// Counters of the agent pod watch and the request queue.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct HeartbeatStats {
     /// Pod lists and watches that failed.
     pub watch_failures: AtomicU64,
@@ -49,16 +48,19 @@ pub struct HeartbeatStats {
 }
 
 /// Returns the handles of both routes, and the task that watches the agent pods and sends the requests.
-/// The task makes no API call until `setting` allows requests to some node.
+/// The task makes no API call until the settings allow requests to some node.
 pub(crate) fn task(
     context: &Arc<Context>,
-    setting: tokio::sync::watch::Receiver<Setting>,
 ) -> (RequestQueue, Router, impl Future<Output = ()> + use<>) {
     let namespace = &context.config.election.namespace;
     let path = format!("/api/v1/namespaces/{namespace}/pods");
     let pods = Collection::new(&context.clients.heartbeats, &path, Some(AGENTS));
     let store = Arc::clone(&context.store);
-    let gate = Gate { setting, store };
+    let gate = Gate {
+        when: context.config.heartbeat_requests,
+        through_nodes: context.config.asks_through_nodes,
+        store,
+    };
     let stats = Arc::<HeartbeatStats>::default();
     let watch = PodWatch::new(Arc::clone(context), gate.clone(), Arc::clone(&stats));
     let (queue, requester) = Requester::new(

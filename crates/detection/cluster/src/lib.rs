@@ -1,7 +1,7 @@
 //! swimlet's Kubernetes client: everything that it reads from and writes to the cluster.
 //!
 //! This crate makes no liveness decisions. The Node watch, the election and live Lease reads
-//! become [`swimlet_verdict::Input`]s. A [`swimlet_verdict::Decision`] becomes one patch of one
+//! become [`swimlet_judge::Input`]s. A [`swimlet_judge::Decision`] becomes one patch of one
 //! condition, with preconditions that make a stale patch fail.
 //!
 //! | module | responsibility |
@@ -15,41 +15,77 @@
 //! | [`certificates`] | the mesh CA, and authenticating ServiceAccount tokens |
 //! | [`tasks`] | running all of these behind one [`KubeClient::run`] |
 //!
-//! The parts that decide do no I/O, so that the simulator can drive them: [`election::Election`],
-//! [`connection::health`], [`watches::regime::Observer`], and the rules of [`writes::writer`] and
-//! [`writes::pods`].
+//! The parts that decide do no I/O, and are in [`swimlet_client`].
 //!
 //! swimlet never writes a node's Lease, a taint, `Ready=True` or `lastHeartbeatTime`.
 
-mod aliases;
-pub mod certificates;
-pub mod connection;
-pub mod election;
+mod certificates;
+mod connection;
+mod election;
 #[cfg(feature = "test-hooks")]
-pub mod fuzzing;
-pub mod heartbeats;
-mod limits;
-pub mod objects;
-pub mod tasks;
-pub mod watches;
-pub mod writes;
+mod fuzzing;
+mod heartbeats;
+mod objects;
+mod tasks;
+mod watches;
+mod writes;
 
-pub use aliases::*;
+pub use certificates::tokens::{
+    TokenError, is_there as node_exists, node_of as node_of_token, review as review_token,
+};
+pub use certificates::trust::{
+    CERTIFICATES as CA_CERTIFICATES, NEXT_KEY as NEXT_CA_KEY, ROTATE_ANNOTATION,
+    ROTATION_ANNOTATION,
+};
 pub use certificates::trust::{KeptCa, TrustError, TrustStore};
+pub use connection::access::{Access, missing as missing_access};
+pub use connection::client::{CODES as STATUS_CODES, READ_TIMEOUT};
 pub use connection::client::{ClientError, Clients, Source, client_of};
-pub use connection::fault::Fault;
+pub use connection::fault::timed;
+pub use connection::fault::{Fault, fault_of};
+pub use connection::kubeconfig::{
+    Error as KubeconfigError, Loaded as LoadedKubeconfig, documents as kubeconfig_documents,
+    load as load_kubeconfig, proxy_to, user as kubeconfig_user, without_login,
+};
+pub use connection::login::{Audience, Login, PluginError};
 pub use election::{ElectionConfig, Leadership, PAUSE_ANNOTATION, pause_annotation};
+pub use election::{Timing, pause_value, run_for_leader};
+#[cfg(feature = "test-hooks")]
+pub use fuzzing::answer as fuzz_answer;
 pub use heartbeats::HeartbeatRequests;
+pub use heartbeats::{
+    AGENTS as AGENT_SELECTOR, HEARTBEAT_TOLERATION, NODE_FIELD_MANAGER,
+    QUEUED_MAX as REQUESTS_QUEUED_MAX, REQUESTS_AT_ONCE, node_request_patch, request_patch,
+};
 pub use objects::hold::{HOLD_ANNOTATION, Hold};
 pub use objects::node::{AGENT_LABEL, AGENTLESS_LABELS, readable_time};
+pub use objects::node_facts::{DRAIN_CONDITIONS, ZONE_LABEL, is_being_removed, reports_shutdown};
 pub use objects::policy::PolicyResolver;
+pub use objects::pools::PoolSummary;
+#[cfg(feature = "test-hooks")]
+pub use swimlet_client::Deadlines;
+pub use swimlet_judge::Mode;
 pub use swimlet_protocol::Backoff;
-pub use swimlet_verdict::Mode;
+pub use tasks::KubeClientStats;
 pub use tasks::{KubeClient, KubeClientConfig, KubeClientError, KubeClientHandle, Readiness};
 pub use watches::nodes::{Presence, PresenceCallback};
 pub use watches::regime::RegimeReport;
-#[cfg(feature = "test-hooks")]
-pub use writes::writer::deadlines::Deadlines;
+pub use watches::regime::{
+    Controller, ECHO_OVERDUE_AFTER, FLAGS_ARE_CURRENT, REPORT_OVERDUE_AFTER,
+    Source as LivenessSource, SourceReport, controller_of, controller_of_arguments, tolerates,
+};
+pub use writes::endpoints::needed_permissions as endpoint_permissions;
+pub use writes::pod_network::{PodNetwork, Problem as PodNetworkProblem};
+pub use writes::pods::changes::PodsChanged;
+pub use writes::pods::manual::{Outcome as ManualOutcome, UnknownNode, unknown_nodes};
+pub use writes::pods::replicas::{
+    Leaves, WorkloadKind, is_up_to_date, leaves, needed_permissions as workload_permissions,
+};
+pub use writes::pods::{
+    NODES_AT_ONCE, PodSelectors, SPARED_FOR, WAIT_FOR_NODE_ANNOTATION, WAITING_POD_DELAY,
+    waits_for_node,
+};
+pub use writes::seeds::{SEEDS as SEEDS_KEY, publish as publish_seeds};
 
 /// The field manager name of swimlet's patches in `managedFields`.
 pub const FIELD_MANAGER: &str = "swimlet";

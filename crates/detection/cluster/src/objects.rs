@@ -3,7 +3,7 @@
 pub(crate) mod hold;
 pub(crate) mod lease;
 pub(crate) mod node;
-pub mod node_facts;
+pub(crate) mod node_facts;
 pub(crate) mod pod_selectors;
-pub mod policy;
-pub mod pools;
+pub(crate) mod policy;
+pub(crate) mod pools;

@@ -4,14 +4,15 @@ pub(crate) mod clock;
 pub(crate) mod config;
 pub(crate) mod context;
 mod handle;
+mod inputs;
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use swimlet_judge::{Input, Mode, Policy, WaitingPods, WatchHealth};
 use swimlet_protocol::lock;
-use swimlet_verdict::{Input, Mode, Policy, Profile, WaitingPods, WatchHealth};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -22,8 +23,7 @@ use crate::connection::access;
 use crate::connection::client::Clients;
 use crate::election::authority::Authority;
 use crate::election::{Candidacy, Candidate, ElectionStatus};
-use crate::heartbeats::{self, HeartbeatRequests, Routing};
-use crate::objects::pools::PolicyDefaults;
+use crate::heartbeats;
 use crate::tasks::clock::sleep_until;
 pub use crate::tasks::config::KubeClientConfig;
 use crate::tasks::context::Context;
@@ -34,10 +34,9 @@ use crate::watches::{leases, mode_switch, policy_watch, regime};
 use crate::writes::context::MarkContext;
 use crate::writes::events::{EventSink, NoticeRecorder};
 use crate::writes::pod_network::{self, PodNetwork};
-use crate::writes::pods::PodSelectors;
 use crate::writes::pods::shared::SharedMarks;
-use crate::writes::writer::deadlines::Deadlines;
 use crate::writes::{endpoints, pods, writer};
+use swimlet_client::Deadlines;
 
 /// The maximum number of inputs that wait for the judge. When the queue is full the watch waits, so
 /// nothing is lost, and a cache that lags far behind becomes stale.
@@ -55,7 +54,6 @@ pub struct KubeClient {
     context: Arc<Context>,
     marking: Arc<MarkContext>,
     policies: Arc<SharedPolicies>,
-    heartbeat_requests: watch::Sender<heartbeats::Setting>,
 }
 
 /// The reason that the Kubernetes client tasks stopped unexpectedly.
@@ -97,7 +95,7 @@ impl KubeClient {
         config: KubeClientConfig,
         deadlines: Deadlines,
     ) -> (Self, KubeClientHandle, mpsc::Receiver<Input>) {
-        let (out, inputs) = mpsc::channel(INPUTS_MAX);
+        let (out, from_tasks) = mpsc::channel(INPUTS_MAX);
         let stats = KubeClientStats {
             client: Arc::clone(&clients.stats),
             ..KubeClientStats::default()
@@ -140,14 +138,33 @@ impl KubeClient {
             context,
             marking,
             policies: Arc::default(),
-            heartbeat_requests: watch::Sender::new(heartbeats::Setting {
-                when: HeartbeatRequests::Never,
-                routing: Routing::default(),
-            }),
         };
         client.add("events", event_sender.run());
+        client.add_optional_tasks();
         let handle = client.add_tasks(&status, candidacy, stats, deadlines);
+        let inputs = client.add_inputs(from_tasks, &handle);
         (client, handle, inputs)
+    }
+
+    fn add_inputs(
+        &mut self,
+        from_tasks: mpsc::Receiver<Input>,
+        handle: &KubeClientHandle,
+    ) -> mpsc::Receiver<Input> {
+        let (published, waiting_pods) = watch::channel(Arc::new(WaitingPods::Unknown));
+        let task = pods::waiting::run(self.context.clone(), self.policies.clone(), published);
+        self.add("waiting pods", task);
+        let (to_judge, receiver) = mpsc::channel(INPUTS_MAX);
+        let inputs = inputs::Inputs {
+            from_tasks,
+            to_judge,
+            store: Arc::clone(&handle.store),
+            router: handle.router.clone(),
+            requests: handle.requests.clone(),
+            waiting_pods,
+        };
+        self.add("inputs", inputs.run().map(drop));
+        receiver
     }
 
     /// Adds the tasks that always run, and returns the handle to them.
@@ -176,8 +193,7 @@ impl KubeClient {
         self.add("regime", task);
         let (lease_reads, task) = leases::task(context, regime.report.clone(), &stats.leases);
         self.add("lease reads", task);
-        let (requests, router, task) =
-            heartbeats::task(context, self.heartbeat_requests.subscribe());
+        let (requests, router, task) = heartbeats::task(context);
         self.add("heartbeats", task);
         let pools = self.policies.pools.subscribe();
         let (access, task) = access::task(context, pools.clone());
@@ -212,80 +228,35 @@ impl KubeClient {
         }
     }
 
+    fn add_optional_tasks(&mut self) {
+        let context = Arc::clone(&self.context);
+        let config = &context.config;
+        lock(&self.marking.pod_marks.selectors).clone_from(&config.pod_selectors);
+        if let (Some(name), Mode::Enforce) = (&config.mode_config_map, config.mode) {
+            let observed = Policy {
+                node_mark_delay: config.node_mark_delay,
+                ..Policy::new(Mode::Observe, config.profile)
+            };
+            let task = mode_switch::run(Arc::clone(&context), name.clone(), observed);
+            self.add("mode switch", task);
+        }
+        if config.marks_endpoints {
+            let task = endpoints::task(&self.marking, context.seed(11));
+            self.add("endpoint marker", task);
+        }
+    }
+
     fn add(&mut self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         let tasks = self.tasks.get_mut().unwrap_or_else(PoisonError::into_inner);
         tasks.push((name, task.boxed()));
     }
 
     /// Registers a callback that learns, by UID, which Nodes exist and which were deleted.
-    pub fn with_presence_callback(self, callback: PresenceCallback) -> Self {
+    pub fn report_presence(&self, callback: PresenceCallback) {
         self.context.store.subscribe(move |change| match change {
             Change::Applied { seen, .. } => callback(&seen.node.uid, Presence::There),
             Change::Removed(node, presence) => callback(&node.uid, presence),
         });
-        self
-    }
-
-    /// Sets when to watch agent pods and send heartbeat requests; without this call, never. The
-    /// pods are those in the namespace of the leader election's Lease.
-    pub fn with_heartbeat_requests(self, setting: HeartbeatRequests) -> Self {
-        self.heartbeat_requests
-            .send_modify(|current| current.when = setting);
-        self
-    }
-
-    /// Also reports the agent pods that do not run, and with `through_nodes` allows heartbeat requests
-    /// through Nodes. The caller must then connect the judge to [`KubeClientHandle::router`].
-    pub fn with_routes(self, through_nodes: bool) -> Self {
-        let routing = if through_nodes {
-            Routing::PodsAndNodes
-        } else {
-            Routing::Pods
-        };
-        self.heartbeat_requests
-            .send_modify(|current| current.routing = routing);
-        self
-    }
-
-    /// Follows the cluster's `NodeLivenessPolicy` objects; without this call they are ignored.
-    /// `default_profile` applies where a policy sets none.
-    pub fn with_policies(self, default_profile: Profile) -> Self {
-        self.with_policy_defaults(default_profile, Duration::ZERO)
-    }
-
-    /// Like [`Self::with_policies`], with a node mark delay for policies that set none.
-    pub fn with_policy_defaults(self, profile: Profile, node_mark_delay: Duration) -> Self {
-        let defaults = PolicyDefaults {
-            profile,
-            node_mark_delay,
-        };
-        *lock(&self.policies.defaults) = Some(defaults);
-        self
-    }
-
-    /// Follows the `mode` in this ConfigMap of the Lease's namespace, but never above the configured
-    /// mode. `profile` and `node_mark_delay` are the judge's settings for Nodes without a policy.
-    pub fn follow_mode(&mut self, config_map: String, profile: Profile, node_mark_delay: Duration) {
-        if self.context.config.mode == Mode::Enforce {
-            let mut observed = Policy::new(Mode::Observe, profile);
-            observed.node_mark_delay = node_mark_delay;
-            let task = mode_switch::run(Arc::clone(&self.context), config_map, observed);
-            self.add("mode switch", task);
-        }
-    }
-
-    /// Makes the selected pods wait for their Node, and watches them. Pass each value of the returned
-    /// channel to [`Judge::set_waiting_pods`](swimlet_verdict::Judge::set_waiting_pods).
-    pub fn watch_waiting_pods(
-        &mut self,
-        selectors: PodSelectors,
-    ) -> watch::Receiver<Arc<WaitingPods>> {
-        lock(&self.marking.pod_marks.selectors).clone_from(&selectors);
-        let (published, mut pods) = watch::channel(Arc::new(WaitingPods::Unknown));
-        pods.mark_changed();
-        let task = pods::waiting::run(Arc::clone(&self.context), selectors, published);
-        self.add("waiting pods", task);
-        pods
     }
 
     /// Watches the network probe pods, and writes the condition that the returned handle asks for.
@@ -293,12 +264,6 @@ impl KubeClient {
         let (handle, task) = pod_network::task(&self.context, self.marking.events.clone());
         self.add("pod network", task);
         handle
-    }
-
-    /// Marks the [endpoints] of a failed control-plane node after its pods.
-    pub fn mark_endpoints(&mut self) {
-        let task = endpoints::task(&self.marking, self.context.seed(11));
-        self.add("endpoint marker", task);
     }
 
     /// Runs every task until `stop`, then stops writing, releases the Lease, and returns.

@@ -2,13 +2,10 @@
 
 pub(crate) mod context;
 pub(crate) mod endpoint_queue;
-pub mod endpoints;
-pub mod events;
-#[cfg(test)]
-mod fixtures;
+pub(crate) mod endpoints;
+pub(crate) mod events;
 pub(crate) mod node_condition;
-pub mod pod_network;
-pub mod pods;
-pub mod seeds;
-mod staleness;
-pub mod writer;
+pub(crate) mod pod_network;
+pub(crate) mod pods;
+pub(crate) mod seeds;
+pub(crate) mod writer;

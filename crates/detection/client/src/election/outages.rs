@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
+use swimlet_judge::ApiHealth;
 use swimlet_protocol::Moment;
-use swimlet_verdict::ApiHealth;
 
-use crate::connection::health::CallHealth;
+use crate::health::CallHealth;
 
 /// Three outages within this time are flapping. The loss of one API server can cause two.
 const FLAPS_WITHIN: Duration = Duration::from_secs(120);

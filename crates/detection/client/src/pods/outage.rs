@@ -2,21 +2,22 @@
 
 use std::sync::Arc;
 
-use swimlet_verdict::{Decision, Mode, NodeRef, NodeSeen, ReadyCondition, ReadyStatus};
+use swimlet_judge::{Decision, Mode, NodeRef, NodeSeen, ReadyCondition, ReadyStatus};
 
-use crate::writes::staleness::overtaken;
+use crate::staleness::overtaken;
 
-/// One `Ready=Unknown` condition of one Node, or one decision to mark only its pods.
+/// One `Ready=Unknown` condition of one Node, or one decision to mark only its replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outage {
     /// The Node.
     pub node: NodeRef,
-    pub(crate) cause: Cause,
+    /// Why its pods are marked.
+    pub cause: Cause,
 }
 
 /// A condition's `lastTransitionTime` distinguishes one outage from the next.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Cause {
+pub enum Cause {
     OwnMark { transition: Option<i64> },
     OtherWriter { transition: Option<i64> },
     Decision(Arc<Decision>),
@@ -35,7 +36,7 @@ pub enum Check<'a> {
 
 impl Outage {
     /// Returns the outage of a Node whose condition is Unknown.
-    pub(crate) fn new(node: &NodeRef, ready: Option<&ReadyCondition>) -> Option<Self> {
+    pub fn new(node: &NodeRef, ready: Option<&ReadyCondition>) -> Option<Self> {
         let ready = ready.filter(|ready| ready.status == ReadyStatus::Unknown)?;
         let transition = ready.transition;
         let cause = if ready.ours {
@@ -61,11 +62,15 @@ impl Outage {
         }
     }
 
-    pub(crate) const fn is_own_mark(&self) -> bool {
+    /// Whether the Node has swimlet's own mark.
+    #[must_use]
+    pub const fn is_own_mark(&self) -> bool {
         matches!(self.cause, Cause::OwnMark { .. })
     }
 
-    pub(crate) const fn is_pods_only(&self) -> bool {
+    /// Returns whether it covers only replicas, because the Node must wait.
+    #[must_use]
+    pub const fn is_pods_only(&self) -> bool {
         matches!(self.cause, Cause::Decision(_))
     }
 }

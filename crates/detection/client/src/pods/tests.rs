@@ -1,7 +1,7 @@
-use swimlet_verdict::{ReadyCondition, ReadyStatus};
+use swimlet_judge::{ReadyCondition, ReadyStatus};
 
 use super::*;
-use crate::writes::fixtures::{decision, fresh, ready};
+use crate::fixtures::{decision, fresh, ready};
 
 pub(super) fn at(seconds: u64) -> Moment {
     Moment::ORIGIN + Duration::from_secs(seconds)
@@ -42,11 +42,13 @@ pub(super) fn marked_by_another() -> NodeSeen {
 pub(super) fn seeing(seen: &NodeSeen) -> PodMarks {
     let mut marks = PodMarks::new(1);
     marks.node_updated(at(0), seen);
+    marks.set_order(at(0), &seen.node, PodOrder::Mark);
     marks
 }
 
-fn with_decision() -> PodMarks {
+pub(super) fn with_decision() -> PodMarks {
     let mut marks = seeing(&fresh());
+    marks.set_open_cases(at(0), BTreeSet::new());
     marks.pods_only(at(0), &decision(), false);
     marks
 }
@@ -57,6 +59,7 @@ fn with_marked_nodes(count: usize) -> PodMarks {
         let mut seen = marked();
         seen.node.uid = format!("u{index}").into();
         marks.node_updated(at(0), &seen);
+        marks.set_order(at(0), &seen.node, PodOrder::Mark);
     }
     marks
 }
@@ -148,10 +151,9 @@ fn an_api_outage_before_a_mark_uses_up_none_of_its_waits() {
 }
 
 #[test]
-fn pods_that_the_judge_confirms_do_not_wait_after_an_api_outage() {
+fn pods_under_another_writers_unknown_do_not_wait_after_an_api_outage() {
     let mut marks = seeing(&marked_by_another());
     lose_api(&mut marks, 0, 60);
-    marks.confirm_unreachable(at(60), &[node()]);
     only_pass(&mut marks, now(60));
 }
 
@@ -172,7 +174,6 @@ fn a_pause_a_hold_observe_mode_or_a_revert_stops_the_patches() {
     let pass = only_pass(&mut marks, now(0));
     assert!(marks.may_mark(now(60), &pass));
     assert!(!marks.may_mark(paused(60), &pass));
-    assert!(!marks.may_mark_endpoints(paused(60), &pass));
     let observed = Now {
         mode_of: &|_| Mode::Observe,
         ..now(60)
@@ -201,59 +202,150 @@ fn a_pass_neither_serves_nor_finishes_the_next_outage() {
 }
 
 #[test]
-fn swimlets_own_mark_needs_no_confirmation() {
-    let mut marks = seeing(&marked());
-    let pass = only_pass(&mut marks, now(0));
-    assert_eq!(marks.awaiting_verdict(), []);
-    assert_eq!(marks.decisions(), []);
-    marks.confirm_unreachable(at(1), &[]);
-    marks.verdict_reached(at(1), &node(), Verdict::Withheld);
-    marks.pods_only(at(1), &decision(), false);
-    assert!(marks.may_mark(now(1), &pass));
+fn replicas_do_not_wait_for_the_writers_backlog() {
+    assert_eq!(with_decision().due(now(0), true, 100).0.len(), 1);
 }
 
-/// No pod may be marked while the judge is stalled.
 #[test]
-fn a_decision_permits_patches_only_while_it_is_confirmed() {
+fn no_replica_is_marked_while_the_judge_is_stalled() {
     let mut marks = with_decision();
     let pass = only_pass(&mut marks, now(0));
-    marks.found_ready_pods(&pass);
-    assert_eq!(marks.pending(at(1)), [], "its Node is not Unknown");
+    marks.found_ready_pods(at(0), &pass, 1);
+    assert_eq!(marks.pending(), [], "its Node is not Unknown");
     marks.node_updated(at(1), &fresh());
-    marks.verdict_reached(at(1), &node(), Verdict::KubeletDown);
     assert!(marks.may_mark(now(3), &pass));
     assert!(!marks.may_mark(now(4), &pass));
-    marks.confirm_decision(at(4), &node(), true);
+    marks.set_open_cases(at(4), BTreeSet::new());
     assert!(marks.may_mark(now(7), &pass));
 }
 
 #[test]
-fn a_withdrawal_or_an_unknown_ends_a_decision() {
-    let endings: [fn(&mut PodMarks); 4] = [
-        |marks| marks.confirm_decision(at(1), &node(), false),
-        |marks| assert!(!marks.verdict_reached(at(1), &node(), Verdict::Withheld)),
-        |marks| marks.pods_only(at(1), &decision(), true),
+fn another_order_or_an_unknown_ends_a_decision_and_a_withdrawn_one_never_begins() {
+    let endings: [fn(&mut PodMarks); 2] = [
+        |marks| marks.set_order(at(1), &node(), PodOrder::Wait),
         |marks| marks.node_updated(at(1), &marked_by_another()),
     ];
     for end in endings {
         let mut marks = with_decision();
-        assert_eq!(marks.decisions(), [node()]);
         end(&mut marks);
-        assert_eq!(marks.decisions(), []);
+        marks.pods_only(at(1), &decision(), true);
+        assert!(!marks.outage(&node()).is_some_and(Outage::is_pods_only));
     }
 }
 
 #[test]
-fn an_alive_verdict_delays_pods_once_but_ends_the_marking_of_endpoints() {
+fn a_late_decision_does_not_limit_a_marked_node_to_its_replicas() {
+    let mut marks = seeing(&marked());
+    marks.pods_only(at(1), &decision(), false);
+    assert!(only_pass(&mut marks, now(1)).is_own_mark());
+}
+
+/// The connection cleaner ends the connections to marked replicas.
+#[test]
+fn a_replica_that_is_ready_again_no_longer_counts_as_marked() {
+    let mut marks = with_decision();
+    let pass = only_pass(&mut marks, now(0));
+    marks.pod_marked(&pass, Some(MarkedPod::default()));
+    marks.ended(at(0), &pass, PassEnd::Done(1));
+    for (is_ready, left) in [(false, 1), (true, 0)] {
+        marks.forget_marks(&node(), |_| is_ready);
+        assert_eq!(marks.marked_replicas(&node()).len(), left);
+    }
+}
+
+/// Runs the one pass that is due, which lists this many Ready pods. Returns whether it marks them.
+#[track_caller]
+fn marks_pods(marks: &mut PodMarks, second: u64, ready: usize) -> bool {
+    let pass = only_pass(marks, now(second));
+    marks.found_ready_pods(at(second), &pass, ready);
+    let is_done = ready == 0 || marks.may_mark(now(second), &pass);
+    let end = if is_done {
+        PassEnd::Done(ready)
+    } else {
+        PassEnd::Blocked
+    };
+    marks.ended(at(second), &pass, end);
+    is_done && ready > 0
+}
+
+#[test]
+fn a_pod_that_is_ready_again_is_marked_once_its_kubelet_has_had_22_s_to_revert_the_node() {
+    let mut marks = seeing(&marked());
+    assert!(marks_pods(&mut marks, 0, 3));
+    assert_eq!(marks.due(now(1), true, 0), (vec![], Some(at(10))));
+    assert!(!marks_pods(&mut marks, 10, 0));
+    assert!(!marks_pods(&mut marks, 3_600, 1));
+    assert_eq!(marks.pending(), [node()]);
+    // Another update of the Node does not end that wait.
+    marks.node_updated(at(3_601), &marked());
+    assert_eq!(marks.due(now(3_621), true, 0), (vec![], Some(at(3_622))));
+    assert!(!marks_pods(&mut marks, 3_622, 2), "its kubelet still ran");
+    assert!(marks_pods(&mut marks, 3_644, 2));
+    assert_eq!(marks.pending(), []);
+}
+
+#[test]
+fn a_pod_that_cannot_be_marked_does_not_let_the_others_be_marked_again_at_once() {
     let mut marks = seeing(&marked());
     let pass = only_pass(&mut marks, now(0));
-    assert!(marks.may_mark_endpoints(now(0), &pass));
-    assert!(marks.verdict_reached(at(0), &node(), Verdict::Alive));
-    assert!(!marks.verdict_reached(at(20), &node(), Verdict::Alive));
-    marks.ended(at(29), &pass, PassEnd::Blocked);
-    assert_eq!(marks.due(now(29), true, 0), (vec![], Some(at(30))));
-    assert!(marks.may_mark(now(30), &pass));
-    assert!(!marks.may_mark_endpoints(now(30), &pass));
+    marks.found_ready_pods(at(0), &pass, 2);
+    marks.pod_marked(&pass, None);
+    marks.ended(at(0), &pass, PassEnd::Failed(None));
+    assert!(!marks_pods(&mut marks, 5, 2));
+}
+
+#[test]
+fn the_pods_of_a_host_that_is_back_are_only_listed_until_it_fails_again() {
+    let mut marks = seeing(&marked());
+    marks.set_order(at(0), &node(), PodOrder::Leave);
+    for second in [10, 20, 30, 40] {
+        assert!(!marks_pods(&mut marks, second, 1));
+        assert_eq!(marks.pending(), []);
+    }
+    marks.set_order(at(41), &node(), PodOrder::Mark);
+    assert!(marks_pods(&mut marks, 41, 1));
+}
+
+/// Only such a pass has the endpoints marked, which the last leader may have left.
+#[test]
+fn an_order_that_comes_during_or_after_a_recheck_gets_a_pass_that_counts() {
+    let mut marks = PodMarks::new(1);
+    marks.node_updated(at(0), &marked());
+    let pass = only_pass(&mut marks, now(10));
+    assert!(marks.is_recheck(&pass));
+    marks.ended(at(10), &pass, PassEnd::Done(0));
+    marks.set_order(at(11), &node(), PodOrder::Mark);
+    let pass = only_pass(&mut marks, now(11));
+    assert!(!marks.is_recheck(&pass));
+    marks.ended(at(11), &pass, PassEnd::Done(0));
+
+    marks.set_order(at(12), &node(), PodOrder::Leave);
+    let pass = only_pass(&mut marks, now(21));
+    assert!(marks.is_recheck(&pass));
+    marks.set_order(at(21), &node(), PodOrder::Mark);
+    assert!(!marks.is_recheck(&pass));
+}
+
+#[test]
+fn only_swimlets_own_marks_are_listed_again_and_at_most_two_a_second() {
+    let mut marks = seeing(&marked_by_another());
+    assert!(marks_pods(&mut marks, 0, 1));
+    marks.set_order(at(59), &node(), PodOrder::Leave);
+    marks.set_order(at(60), &node(), PodOrder::Mark);
+    assert_eq!(marks.due(now(60), true, 0), (vec![], None));
+
+    let mut marks = with_marked_nodes(NODES_AT_ONCE);
+    for pass in passes(&mut marks, now(0)) {
+        marks.ended(at(0), &pass, PassEnd::Done(1));
+    }
+    let mut listed = BTreeSet::new();
+    for second in (60..).take(NODES_AT_ONCE) {
+        let pass = only_pass(&mut marks, now(second));
+        marks.ended(at(second), &pass, PassEnd::Done(0));
+        let (passes, next) = marks.due(now(second), true, 0);
+        assert!(passes.is_empty() && next >= Some(at(second) + RECHECK_SPACING));
+        assert!(listed.insert(pass.node));
+    }
 }
 
 #[test]
@@ -298,6 +390,14 @@ fn a_live_read_must_show_the_same_unknown_without_a_hold() {
         change(&mut live);
         assert_eq!(pass.check(&live, Mode::Enforce), Check::Failed);
     }
+}
+
+#[test]
+fn no_replica_is_marked_once_a_live_read_shows_a_status_report() {
+    let (pass, mut live) = (only_pass(&mut with_decision(), now(0)), fresh());
+    assert_eq!(pass.check(&live, Mode::Enforce), Check::Passed);
+    live.ready.as_mut().unwrap().heartbeat = Some(2);
+    assert_eq!(pass.check(&live, Mode::Enforce), Check::Failed);
 }
 
 #[test]

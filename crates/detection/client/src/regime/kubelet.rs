@@ -5,19 +5,19 @@
 
 use std::time::Duration;
 
-use swimlet_protocol::Moment;
-use swimlet_verdict::constants::{
-    LEASE_DURATION_DEFAULT, LEASE_JITTERED_PERCENT, LEASE_RENEWALS_PER_DURATION,
+use swimlet_judge::{
+    IN_TREE_REASON, LEASE_DURATION_DEFAULT, LEASE_JITTERED_PERCENT, LEASE_RENEWALS_PER_DURATION,
+    NodeRef, NodeSeen, ReadyCondition, ReadyStatus,
 };
-use swimlet_verdict::{NodeRef, NodeSeen, ReadyCondition, ReadyStatus};
+use swimlet_protocol::Moment;
 
 use super::{
     FREQUENT_REPORTS, FREQUENT_REPORTS_LAST, FREQUENT_REPORTS_MIN, GRACE_DEFAULT_MAX,
     LOOK_INTERVAL, RECHECK_ABSENT_AFTER, REPORT_FREQUENCY, REVERTED_WITHIN, SAMPLE_TTL,
 };
 
-/// The reason that the in-tree controller gives `Ready=Unknown`. No other writer may use it.
-pub const IN_TREE_REASON: &str = "NodeStatusUnknown";
+/// A kubelet renews an existing Lease within this time of its first status report.
+const RENEWS_AFTER_START: Duration = Duration::from_secs(15);
 
 /// The result of sampling a node's Lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -154,6 +154,15 @@ impl Kubelet {
         ReadyChange::Reported {
             flapped_within: flapped.then(|| gap.unwrap_or(Duration::MAX)),
         }
+    }
+
+    /// Whether it has reported out of turn since its sample, and has had time to renew its Lease. Each start
+    /// brings a report, and new settings need a restart.
+    pub(super) fn may_have_restarted(&self, now: Moment) -> bool {
+        let is_early =
+            self.reports_every < REPORT_FREQUENCY && self.frequent < FREQUENT_REPORTS_MIN;
+        let renewed_by = self.clock.map(|(_, at)| at + RENEWS_AFTER_START);
+        is_early && renewed_by.is_some_and(|at| self.sampled_at < Some(at) && at <= now)
     }
 
     pub(super) fn set_agent_answers(&mut self, answers: bool) {

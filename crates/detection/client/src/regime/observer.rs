@@ -6,11 +6,11 @@ use std::hash::Hasher;
 use std::time::Duration;
 
 use siphasher::sip::SipHasher13;
+use swimlet_judge::{NodeRef, NodeSeen};
 use swimlet_protocol::{Moment, NodeName, RateLimiter};
-use swimlet_verdict::{NodeRef, NodeSeen};
 
 use super::controller::{Controller, Detection};
-use super::gauge::Gauges;
+use super::gauge::{Gauges, Read};
 use super::kubelet::{Kubelet, Look, ReadyChange};
 use super::{
     FLAPS_KEPT, FLAPS_WITHIN, FOLLOW_UPS_MAX, INITIAL_DELAY, LOOK_INTERVAL, LOOKS_BURST,
@@ -31,7 +31,7 @@ pub struct Observer {
     /// The first poll with these settings.
     pub(super) controller_since: Option<Moment>,
     /// When the settings were last read.
-    pub(super) controller_read_at: Option<Moment>,
+    pub controller_read_at: Option<Moment>,
     pub(super) flaps: VecDeque<Flap>,
     /// How often the controller has marked a node.
     pub(super) given_up: u64,
@@ -164,8 +164,15 @@ impl Observer {
         self.knows_agents = true;
     }
 
+    /// Records a read of the controller managers' metrics. Returns whether it should be repeated soon.
+    pub fn record_gauges(&mut self, read: Read) -> bool {
+        self.gauges.record(read);
+        self.gauges.is_incomplete()
+    }
+
     /// Whether there are Nodes, and none of them runs the control plane.
-    pub(super) fn is_managed(&self) -> bool {
+    #[must_use]
+    pub fn is_managed(&self) -> bool {
         !self.kubelets.is_empty() && !self.kubelets.values().any(|kubelet| kubelet.control_plane)
     }
 
@@ -289,7 +296,7 @@ impl Observer {
         } else if kubelet.sampled_at.is_none() {
             Some(3)
         } else {
-            (age >= RESAMPLE_AFTER).then_some(4)
+            (age >= RESAMPLE_AFTER || kubelet.may_have_restarted(now)).then_some(4)
         }
     }
 

@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Serialize, Serializer};
-use swimlet_protocol::{Moment, NodeName};
-use swimlet_verdict::constants::{
-    LEASE_DURATION_DEFAULT, LEASE_JITTERED_PERCENT, LEASE_RENEWALS_PER_DURATION,
+use swimlet_judge::{
+    LEASE_DURATION_DEFAULT, LEASE_JITTERED_PERCENT, LEASE_RENEWALS_PER_DURATION, Regime, RegimeSeen,
 };
-use swimlet_verdict::{Regime, RegimeSeen};
+use swimlet_protocol::{Moment, NodeName};
 
 use super::controller::{Detection, Source};
 use super::kubelet::{Kubelet, longest_gap};
@@ -126,8 +125,7 @@ pub struct UnsafeLeases {
     pub mend: Vec<&'static str>,
 }
 
-/// The next safe step toward turning Leases off. `doctor` of 0.3.0 advises a Lease of one day on
-/// [`Next::LengthenLeases`], so the grace period of slow Leases does not suffice for that.
+/// The next safe step toward turning Leases off.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Next {
@@ -177,25 +175,10 @@ impl RegimeReport {
     }
 
     /// Whether a kubelet may have been reconfigured to stop renewing the Lease that it left behind.
-    pub(crate) fn renewals_may_end(&self) -> bool {
+    #[must_use]
+    pub fn renewals_may_end(&self) -> bool {
         let relaxed = self.regime == Some(Regime::Relaxed);
         self.is_external() || (relaxed && self.kubelets_with_leases_off() > 0)
-    }
-
-    /// Whether Kubernetes notices within a minute that any kubelet stopped renewing its Lease. It
-    /// is assumed until a long grace period or a slow Lease is seen.
-    #[deprecated(note = "use `Observer::leases_suffice`, which is also right just after a start")]
-    #[must_use]
-    pub fn leases_suffice(&self) -> bool {
-        let is_slow = |share: &LeaseShare| {
-            let seconds = share.lease_duration_s;
-            seconds.is_none_or(|seconds| seconds > LEASE_DURATION_DEFAULT.as_secs())
-        };
-        match self.rule.grace_s {
-            _ if self.is_external() => false,
-            Some(grace) => grace <= GRACE_DEFAULT_MAX.as_secs_f64(),
-            None => !self.leases.iter().any(is_slow),
-        }
     }
 
     /// Returns the part of the report that the judge needs.

@@ -3,8 +3,8 @@
 //! A wrong guess must cost some requests, and never a detection. So any one sign starts the proof checks.
 //! An observed grace period and a failed read are no part of this.
 
+use swimlet_judge::HEARD_WITHIN;
 use swimlet_protocol::Moment;
-use swimlet_verdict::constants::HEARD_WITHIN;
 
 use super::controller::{Detection, Source};
 use super::kubelet::Kubelet;
@@ -14,7 +14,6 @@ use super::{FLAGS_FRESH_FOR, RECHECK_ABSENT_AFTER, SAMPLE_TTL};
 
 /// What is known of the controller managers' `--node-liveness-source` (KEP-6371).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SourceReport {
     /// Whether an operator has declared it to be external.
     pub is_declared_external: bool,

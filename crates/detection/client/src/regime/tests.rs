@@ -1,9 +1,10 @@
 //! Regime detection in virtual time, with simulated kubelets whose clocks differ and a simulated
 //! in-tree controller.
 
+use swimlet_judge::{NodeRef, NodeSeen, NodeUid, ReadyCondition, ReadyStatus, Regime};
 use swimlet_protocol::{ClusterId, MemberKey, Moment, NodeName, Role, Zone};
-use swimlet_verdict::{NodeRef, NodeSeen, NodeUid, ReadyCondition, ReadyStatus, Regime};
 
+use super::report::Next;
 use super::*;
 
 mod signs;
@@ -194,6 +195,22 @@ fn a_cluster_with_the_defaults_is_standard() {
         Next::StayAtStandard,
         "the controller's flags are not accessible"
     );
+}
+
+#[test]
+fn a_change_of_the_leases_shows_within_a_minute_of_the_kubelets_restart() {
+    for (before, after) in [(40, 480), (480, 40)] {
+        let mut sim = ClusterSim::of([Some(before); 5], 600);
+        sim.run(900);
+        for kubelet in &mut sim.kubelets {
+            (kubelet.lease, kubelet.renewed) = (Some(after), Some(sim.now));
+            kubelet.reported = Moment::ORIGIN;
+        }
+        sim.run(60);
+        let leases = sim.report().leases;
+        let shares = leases.iter().map(|it| (it.lease_duration_s, it.kubelets));
+        assert_eq!(Vec::from_iter(shares), [(Some(after), 5)]);
+    }
 }
 
 /// A kubelet may fail in the first minute after the aggregators restart.

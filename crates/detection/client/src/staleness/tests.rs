@@ -1,5 +1,5 @@
 use super::*;
-use crate::writes::fixtures::{decision, fresh, ready};
+use crate::fixtures::{decision, fresh, ready};
 
 fn after(change: impl FnOnce(&mut NodeSeen)) -> Option<WriteOutcome> {
     let mut seen = fresh();

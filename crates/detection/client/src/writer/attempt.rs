@@ -4,13 +4,12 @@
 //! which returns the next one. The writer and the simulator both drive this code. `V` is the
 //! driver's type for a resourceVersion.
 
+use swimlet_judge::{Decision, LeaseRead, Mode, NodeSeen, WriteOutcome};
 use swimlet_protocol::Moment;
-use swimlet_verdict::{Decision, LeaseRead, NodeSeen, WriteOutcome};
 
 use super::schedule::Begun;
-use crate::Mode;
-use crate::connection::fault::Fault;
-use crate::writes::staleness::{overtaken, renewed};
+use crate::fault::Fault;
+use crate::staleness::{overtaken, renewed};
 
 /// The longest condition message, in characters: enough for every named witness, and short enough
 /// for `kubectl describe`.
@@ -128,7 +127,7 @@ impl<V> Step<V> {
     /// Returns the first step of an attempt. `may_act` is as in [`Now`].
     pub fn start(decision: &Decision, may_act: bool) -> Self {
         match decision.verdict.reason() {
-            None => Self::not_written(WriteOutcome::Superseded),
+            None => Self::not_written(WriteOutcome::Withdrawn),
             Some(_) if !may_act => Self::not_written(WriteOutcome::Failed),
             Some(reason) => Self::ReadNode(ReadNode { reason }),
         }
@@ -141,8 +140,11 @@ impl<V> Step<V> {
     /// The last checks before the patch. The reads took time, so the node may have recovered and
     /// the leader Lease may have expired. Observe mode reports only what enforce mode would write.
     fn patch(begun: &Begun, now: Now, reason: &'static str, seen: &NodeSeen, version: V) -> Self {
+        if begun.is_withdrawn() {
+            return Self::not_written(WriteOutcome::Withdrawn);
+        }
         if begun.is_void(now.moment) {
-            return Self::not_written(WriteOutcome::Superseded);
+            return Self::not_written(WriteOutcome::Late);
         }
         if !now.may_act {
             return Self::not_written(WriteOutcome::Failed);

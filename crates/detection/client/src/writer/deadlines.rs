@@ -1,10 +1,5 @@
 //! The writer's time limits. Only tests use other values than [`Deadlines::DEFAULT`].
 
-#![cfg_attr(
-    not(feature = "test-hooks"),
-    allow(unreachable_pub, reason = "exported only for tests")
-)]
-
 use std::time::Duration;
 
 /// The timeout for one patch or read. The election leaves 3 s between the end of one leadership and

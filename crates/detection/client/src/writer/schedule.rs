@@ -9,16 +9,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use swimlet_protocol::Moment;
-use swimlet_verdict::constants::IN_TREE_GRACE;
-use swimlet_verdict::{Decision, Judge, NodeUid, Policy, Verdict, WriteOutcome};
+use swimlet_judge::{Decision, IN_TREE_GRACE, NodeUid, WriteOutcome};
+use swimlet_protocol::{Backoff, Moment};
 
 use super::WriterStats;
 use super::deadlines::Deadlines;
-use crate::connection::fault::Fault;
+use crate::fault::Fault;
 use crate::limits::NODES_MAX;
-pub use crate::limits::WRITES_AT_ONCE;
-use swimlet_protocol::Backoff;
+pub(crate) use crate::limits::WRITES_AT_ONCE;
 
 /// The queue's capacity: one decision for every possible Node, because the judge may find them all
 /// failed at once.
@@ -35,7 +33,7 @@ pub struct Schedule {
     waiting: BTreeMap<u64, Waiting>,
     sequence_of: BTreeMap<NodeUid, u64>,
     next_sequence: u64,
-    in_flight: BTreeMap<NodeUid, Arc<Withdrawal>>,
+    in_flight: BTreeMap<NodeUid, Arc<AtomicBool>>,
     /// When [`Schedule::due`] was last called.
     last_poll: LastPoll,
     backoff_until: Option<Moment>,
@@ -46,43 +44,9 @@ pub struct Schedule {
     stats: Arc<WriterStats>,
 }
 
-/// A decision, with what else the writer needs from its judge.
-///
-/// These are not fields of [`Decision`], because callers build that public struct field by field.
-#[derive(Debug)]
-pub struct Submission {
-    pub(crate) decision: Decision,
-    /// The policy under which it was made; `None` stands for the installation's settings.
-    policy: Option<Policy>,
-    /// See [`Judge::is_overdue`].
-    is_overdue: bool,
-}
-
-impl Submission {
-    /// Wraps a decision that `judge` has just made.
-    #[must_use]
-    pub fn of(judge: &Judge, decision: Decision) -> Self {
-        Self {
-            policy: judge.policy(&decision.node).cloned(),
-            is_overdue: judge.is_overdue(&decision),
-            decision,
-        }
-    }
-
-    /// Wraps a decision that was made under `policy`, for a caller that has no judge.
-    #[must_use]
-    pub const fn new(decision: Decision, policy: Option<Policy>) -> Self {
-        Self {
-            decision,
-            policy,
-            is_overdue: false,
-        }
-    }
-}
-
 #[derive(Debug)]
 struct Waiting {
-    submission: Submission,
+    decision: Decision,
     since: Moment,
 }
 
@@ -91,22 +55,11 @@ struct Waiting {
 pub struct Begun {
     /// The decision to write.
     pub decision: Decision,
-    /// The policy under which it was made.
-    pub(super) policy: Option<Policy>,
-    pub(super) deadlines: Deadlines,
-    is_overdue: bool,
+    /// The time limits of the attempt.
+    pub deadlines: Deadlines,
     began: Moment,
     last_poll: LastPoll,
-    withdrawal: Arc<Withdrawal>,
-}
-
-/// What has happened to a decision since its attempt began.
-#[derive(Debug, Default)]
-struct Withdrawal {
-    /// Set for any reason, such as a pause, a lost leadership or an API outage.
-    is_withdrawn: AtomicBool,
-    /// Set only by an `Alive` verdict.
-    is_alive: AtomicBool,
+    withdrawal: Arc<AtomicBool>,
 }
 
 /// When the schedule was last polled. Attempts read it, because after a freeze they may run first.
@@ -151,7 +104,7 @@ impl Begun {
     #[must_use]
     pub fn is_void(&self, now: Moment) -> bool {
         let was_frozen = self.last_poll.age(now) > self.deadlines.poll_gap;
-        let is_old = self.is_overdue || self.decision.evidence.stood >= IN_TREE_GRACE;
+        let is_old = self.decision.is_overdue || self.decision.evidence.stood >= IN_TREE_GRACE;
         let limit = if is_old && !was_frozen {
             2 * self.deadlines.read_call
         } else {
@@ -163,13 +116,7 @@ impl Begun {
     /// Returns whether the decision was withdrawn.
     #[must_use]
     pub fn is_withdrawn(&self) -> bool {
-        self.withdrawal.is_withdrawn.load(Ordering::Relaxed)
-    }
-
-    /// Returns whether the judge has found the node alive since the attempt began.
-    #[must_use]
-    pub fn is_found_alive(&self) -> bool {
-        self.withdrawal.is_alive.load(Ordering::Relaxed)
+        self.withdrawal.load(Ordering::Relaxed)
     }
 }
 
@@ -191,7 +138,9 @@ impl Schedule {
         }
     }
 
-    pub(super) fn with_deadlines(self, deadlines: Deadlines) -> Self {
+    /// Replaces the default time limits.
+    #[must_use]
+    pub fn with_deadlines(self, deadlines: Deadlines) -> Self {
         Self { deadlines, ..self }
     }
 
@@ -202,21 +151,9 @@ impl Schedule {
     /// Returns the decision if the queue already holds the maximum number of Nodes. A withdrawal
     /// always succeeds.
     pub fn put(&mut self, now: Moment, decision: Decision) -> Result<(), Box<Decision>> {
-        self.submit(now, Submission::new(decision, None))
-    }
-
-    /// Like [`Self::put`], for a [`Submission`].
-    ///
-    /// # Errors
-    /// As for [`Self::put`].
-    pub fn submit(&mut self, now: Moment, submission: Submission) -> Result<(), Box<Decision>> {
-        add_one(&self.stats.decisions);
-        let decision = &submission.decision;
         let writes = decision.verdict.reason().is_some();
         if !writes && let Some(withdrawal) = self.in_flight.get(&decision.node.uid) {
-            withdrawal.is_withdrawn.store(true, Ordering::Relaxed);
-            let is_alive = decision.verdict == Verdict::Alive;
-            withdrawal.is_alive.fetch_or(is_alive, Ordering::Relaxed);
+            withdrawal.store(true, Ordering::Relaxed);
         }
         if self.remove(&decision.node.uid).is_some() {
             add_one(&self.stats.replaced);
@@ -224,9 +161,9 @@ impl Schedule {
         if writes {
             if self.waiting.len() >= PENDING_MAX {
                 add_one(&self.stats.overflow);
-                return Err(Box::new(submission.decision));
+                return Err(Box::new(decision));
             }
-            self.push(now, submission);
+            self.push(now, decision);
         }
         Ok(())
     }
@@ -242,7 +179,7 @@ impl Schedule {
             // This process was frozen. Nodes may have recovered meanwhile, which does not show on a
             // Node that was never marked.
             self.withdraw_in_flight();
-            self.return_all(WriteOutcome::Superseded, &mut due);
+            self.return_all(WriteOutcome::Late, &mut due);
         }
         // Only after withdrawing: a write in flight takes a recent poll to mean that there was no freeze.
         self.last_poll.set(now);
@@ -264,7 +201,7 @@ impl Schedule {
             self.return_all(WriteOutcome::Failed, &mut due);
         }
         while let Some(decision) = self.take_aged(now) {
-            due.back.push((decision, WriteOutcome::Superseded));
+            due.back.push((decision, WriteOutcome::Late));
         }
         while self.in_flight.len() < WRITES_AT_ONCE
             && let Some(begun) = self.begin(now)
@@ -295,8 +232,8 @@ impl Schedule {
                     return Ended::Tell(Box::new(decision), WriteOutcome::Failed);
                 };
                 if !self.sequence_of.contains_key(&decision.node.uid) {
-                    // It needs no policy: it is returned to the judge when the back-off ends.
-                    self.push(now, Submission::new(decision, None));
+                    // It is returned to the judge when the back-off ends.
+                    self.push(now, decision);
                 }
                 Ended::Rests(until)
             }
@@ -328,7 +265,9 @@ impl Schedule {
             WriteOutcome::WouldWrite => &stats.would_write,
             WriteOutcome::PodsOnly => &stats.pods_only,
             WriteOutcome::WouldMarkPods => &stats.would_mark_pods,
-            WriteOutcome::Superseded => &stats.superseded,
+            WriteOutcome::Superseded | WriteOutcome::Withdrawn | WriteOutcome::Late => {
+                &stats.superseded
+            }
             WriteOutcome::Conflict => &stats.conflicts,
             WriteOutcome::Gone => &stats.gone,
             WriteOutcome::Failed => &stats.unauthorized,
@@ -360,27 +299,20 @@ impl Schedule {
         self.backoff_until = Some(self.backoff_until.map_or(until, |before| before.max(until)));
     }
 
-    /// Starts the oldest decision whose Node has no attempt in flight.
+    /// Starts the oldest decision whose Node has no attempt in flight. Replicas come first: they still
+    /// get traffic, and the marks of a zone's Nodes keep the API server busy for many seconds.
     fn begin(&mut self, now: Moment) -> Option<Begun> {
-        // This skips at most `WRITES_AT_ONCE` entries.
-        let uid = self
-            .waiting
-            .values()
-            .map(|waiting| &waiting.submission.decision.node.uid)
-            .find(|uid| !self.in_flight.contains_key(*uid))?
-            .clone();
-        let Submission {
-            decision,
-            policy,
-            is_overdue,
-        } = self.remove(&uid)?;
-        let withdrawal = Arc::<Withdrawal>::default();
+        let mut ready = (self.waiting.values())
+            .map(|waiting| &waiting.decision)
+            .filter(|decision| !self.in_flight.contains_key(&decision.node.uid));
+        let for_replicas = (ready.clone()).find(|decision| decision.node_mark_in.is_some());
+        let uid = for_replicas.or_else(|| ready.next())?.node.uid.clone();
+        let decision = self.remove(&uid)?;
+        let withdrawal = Arc::<AtomicBool>::default();
         self.in_flight.insert(uid, Arc::clone(&withdrawal));
         Some(Begun {
             decision,
-            policy,
             deadlines: self.deadlines,
-            is_overdue,
             began: now,
             last_poll: self.last_poll.clone(),
             withdrawal,
@@ -393,9 +325,9 @@ impl Schedule {
         if now.since(oldest.get().since) <= self.deadlines.queued {
             return None;
         }
-        let uid = oldest.get().submission.decision.node.uid.clone();
+        let uid = oldest.get().decision.node.uid.clone();
         add_one(&self.stats.aged);
-        Some(self.remove(&uid)?.decision)
+        self.remove(&uid)
     }
 
     /// Moves every queued decision to `due.back`, oldest first.
@@ -403,27 +335,26 @@ impl Schedule {
         self.sequence_of.clear();
         let waiting = std::mem::take(&mut self.waiting).into_values();
         due.back
-            .extend(waiting.map(|waiting| (waiting.submission.decision, outcome)));
+            .extend(waiting.map(|waiting| (waiting.decision, outcome)));
     }
 
     /// Withdraws every attempt that has not sent its patch yet.
     fn withdraw_in_flight(&self) {
         for withdrawal in self.in_flight.values() {
-            withdrawal.is_withdrawn.store(true, Ordering::Relaxed);
+            withdrawal.store(true, Ordering::Relaxed);
         }
     }
 
-    fn push(&mut self, since: Moment, submission: Submission) {
+    fn push(&mut self, since: Moment, decision: Decision) {
         let sequence = self.next_sequence;
         self.next_sequence += 1;
-        self.sequence_of
-            .insert(submission.decision.node.uid.clone(), sequence);
-        self.waiting.insert(sequence, Waiting { submission, since });
+        self.sequence_of.insert(decision.node.uid.clone(), sequence);
+        self.waiting.insert(sequence, Waiting { decision, since });
     }
 
-    fn remove(&mut self, uid: &NodeUid) -> Option<Submission> {
+    fn remove(&mut self, uid: &NodeUid) -> Option<Decision> {
         let sequence = self.sequence_of.remove(uid)?;
-        Some(self.waiting.remove(&sequence)?.submission)
+        Some(self.waiting.remove(&sequence)?.decision)
     }
 }
 

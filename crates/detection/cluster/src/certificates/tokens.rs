@@ -7,8 +7,8 @@ use k8s_openapi::api::authentication::v1::{
 };
 use kube::Client;
 use kube::api::{Api, PostParams};
+use swimlet_judge::NodeRef;
 use swimlet_protocol::NodeName;
-use swimlet_verdict::NodeRef;
 
 use crate::connection::fault::{Fault, timed};
 use crate::objects::node::NodeView;

@@ -21,7 +21,7 @@ use crate::watches::installation::{Changes, Installation};
 /// In a bundle, the first certificate signs.
 pub const CERTIFICATES: &str = "ca.crt";
 /// The name of the Secret entry that contains the CA's private key.
-pub const KEY: &str = "ca.key";
+pub(crate) const KEY: &str = "ca.key";
 /// The name of the Secret entry that contains the private key of the CA that will sign next.
 pub const NEXT_KEY: &str = "next.key";
 /// The ConfigMap annotation that requests a CA rotation. Its value says who asked and why.
@@ -75,8 +75,8 @@ pub enum TrustError {
     },
     /// The Secret contains data that is not a valid CA.
     #[error(
-        "Secret {name:?} contains no valid CA ({reason}); restore it, or create a new CA: scale \
-         the aggregators to 0, remove all data from the Secret, and scale them up again"
+        "Secret {name:?} contains no valid CA ({reason}); restore it, or start over with a new \
+         CA as in docs/operate/certificates.md#replace-a-compromised-ca"
     )]
     Garbage {
         /// The name of the Secret.

@@ -110,14 +110,6 @@ impl fmt::Display for Access {
     }
 }
 
-/// Returns the permissions that an aggregator needs. Observe mode needs no `patch`. Access to the
-/// CA's Secret and ConfigMap, and to TokenReviews, is needed only if the aggregator manages the
-/// mesh CA. A policy in enforce mode adds the permissions of that mode.
-#[must_use]
-pub fn needed(config: &KubeClientConfig) -> Vec<Access> {
-    needed_with(config, &None)
-}
-
 fn needed_with(config: &KubeClientConfig, pools: &Summaries) -> Vec<Access> {
     let (namespace, lease) = (&config.election.namespace, &config.election.lease);
     let mut needed = vec![

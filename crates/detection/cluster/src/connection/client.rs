@@ -15,14 +15,14 @@ use http::{HeaderValue, Uri};
 use kube::config::AuthInfo;
 use kube::{Client, Config};
 
-pub use self::connect::{Race, SILENT_AFTER, TCP_RACE, TLS_RACE};
 use self::middleware::Middleware;
 use self::pool::Pool;
 pub(crate) use self::pool::{Aborted, Generation};
-pub use self::pool::{FINISH_WITHIN, HUNG_AFTER};
+use crate::connection::fault::without_credentials;
 use crate::connection::kubeconfig;
-pub use crate::limits::RETRY_AFTER_MAX;
-use crate::limits::{
+use crate::connection::login::{Audience, Login, PluginError};
+pub(crate) use swimlet_client::RETRY_AFTER_MAX;
+use swimlet_client::{
     ENDPOINT_REQUESTS_AT_ONCE, NODES_AT_ONCE, PODS_AT_ONCE, READS_AT_ONCE, REQUESTS_AT_ONCE,
     WRITES_AT_ONCE,
 };
@@ -33,7 +33,7 @@ use crate::limits::{
 ///
 /// Throughput was 660 patches per second with 16 in flight and no higher with 64, so each task
 /// has 16. The election has [a client of its own](Clients::election).
-pub const IN_FLIGHT_MAX: usize = WRITES_AT_ONCE
+pub(crate) const IN_FLIGHT_MAX: usize = WRITES_AT_ONCE
     + READS_AT_ONCE
     + NODES_AT_ONCE * PODS_AT_ONCE
     + ENDPOINT_REQUESTS_AT_ONCE
@@ -44,7 +44,7 @@ const ELECTION_IN_FLIGHT_MAX: usize = 2;
 /// The concurrent heartbeat requests, plus one for the agent pod watch.
 const HEARTBEATS_IN_FLIGHT_MAX: usize = REQUESTS_AT_ONCE + 1;
 /// The timeout for connecting, including the TLS handshake.
-pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The read timeout. It must exceed the 30 s for which a watch may be idle.
 pub const READ_TIMEOUT: Duration = Duration::from_secs(40);
 
@@ -90,7 +90,7 @@ pub struct Clients {
     /// The client for heartbeat requests, the agent pod watch and policies' status.
     pub(crate) heartbeats: Client,
     pub(crate) generation: Generation,
-    config: Config,
+    login: Login,
 }
 
 /// The labels by which requests are counted: the status codes that an API server returns to
@@ -132,14 +132,11 @@ pub enum ClientError {
     #[error("no in-cluster configuration: {0}; outside a cluster, specify a kubeconfig file")]
     InCluster(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// The kubeconfig cannot be used.
-    #[error("cannot use kubeconfig {path}: {source}", path = path.display())]
-    Kubeconfig {
-        /// The path of the kubeconfig file.
-        path: PathBuf,
-        /// The error from loading the file.
-        #[source]
-        source: Box<dyn std::error::Error + Send + Sync>,
-    },
+    #[error(transparent)]
+    Kubeconfig(#[from] kubeconfig::Error),
+    /// The kubeconfig's credential plugin failed.
+    #[error(transparent)]
+    Plugin(#[from] PluginError),
     /// The configuration was read, but building a client from it failed.
     #[error("cannot create a Kubernetes client: {0}")]
     Build(#[source] Box<kube::Error>),
@@ -156,15 +153,10 @@ impl Clients {
                 Config::incluster().map_err(|error| ClientError::InCluster(Box::new(error)))?
             }
             Source::Kubeconfig { path, context } => {
-                let failed = |error| ClientError::Kubeconfig {
-                    path: path.clone(),
-                    source: error,
-                };
-                let read = kubeconfig::read(Some(path), context.clone()).await;
-                read.map_err(|error| failed(Box::new(error)))?
+                kubeconfig::read(Some(path), context.clone()).await?
             }
         };
-        Self::from_config(config)
+        Self::from_login(Login::new(with_overrides(config), Audience::Log).await?)
     }
 
     /// Builds the clients from a kube configuration, and overrides its retries, timeouts and user
@@ -173,15 +165,14 @@ impl Clients {
     /// # Errors
     /// If the configuration is invalid.
     pub fn from_config(config: Config) -> Result<Self, ClientError> {
-        let config = with_overrides(config);
+        Self::from_login(with_overrides(config).into())
+    }
+
+    fn from_login(login: Login) -> Result<Self, ClientError> {
         let stats = Arc::new(ClientStats::default());
         let generation = Generation::default();
         let client = |in_flight, reports_hangs| {
-            build(
-                Pool::client(&config, &generation, reports_hangs),
-                in_flight,
-                &stats,
-            )
+            build(pool(&login, &generation, reports_hangs), in_flight, &stats)
         };
         Ok(Self {
             main: client(IN_FLIGHT_MAX, true)?,
@@ -190,7 +181,7 @@ impl Clients {
             controllers: Vec::new(),
             stats,
             generation,
-            config,
+            login,
         })
     }
 
@@ -200,7 +191,7 @@ impl Clients {
     /// # Errors
     /// If the configuration is invalid.
     pub fn separate(&self) -> Result<Client, ClientError> {
-        let pool = Pool::client(&self.config, &self.generation, false);
+        let pool = pool(&self.login, &self.generation, false);
         build(pool, IN_FLIGHT_MAX, &Arc::default())
     }
 
@@ -211,23 +202,26 @@ impl Clients {
     /// # Errors
     /// If a client cannot be built for an address.
     pub fn with_controllers(mut self, addresses: &[Uri]) -> Result<Self, ClientError> {
-        let build = |address: &Uri| {
-            let mut config = self.config.clone();
-            config.tls_server_name = None;
-            config.proxy_url = None;
-            if address.scheme() != Some(&Scheme::HTTPS) {
-                config.auth_info = AuthInfo::default();
-            }
-            config.cluster_url = address.clone();
-            Client::try_from(config).map_err(|error| ClientError::Build(Box::new(error)))
+        let controller = |address: &Uri| {
+            let address = address.clone();
+            let client = self.login.client(move |mut config| {
+                config.tls_server_name = None;
+                config.proxy_url = None;
+                if address.scheme() != Some(&Scheme::HTTPS) {
+                    config.auth_info = AuthInfo::default();
+                }
+                config.cluster_url = address.clone();
+                Client::try_from(config)
+            });
+            build(client, IN_FLIGHT_MAX, &Arc::default())
         };
-        self.controllers = addresses.iter().map(build).collect::<Result<_, _>>()?;
+        self.controllers = addresses.iter().map(controller).collect::<Result<_, _>>()?;
         Ok(self)
     }
 }
 
-/// Builds a single client, for command-line use. Each additional client would run the kubeconfig's
-/// credential plugin again.
+/// Builds a single client, for command-line use. A configuration with a credential plugin goes
+/// through [`Login`].
 ///
 /// # Errors
 /// If the configuration is invalid.
@@ -237,6 +231,11 @@ pub fn client_of(config: Config) -> Result<Client, ClientError> {
         IN_FLIGHT_MAX,
         &Arc::default(),
     )
+}
+
+fn pool(login: &Login, generation: &Generation, reports_hangs: bool) -> kube::Result<Client> {
+    let generation = generation.clone();
+    login.client(move |config| Pool::client(&config, &generation, reports_hangs))
 }
 
 fn with_overrides(mut config: Config) -> Config {
@@ -260,7 +259,7 @@ fn build(
     in_flight: usize,
     stats: &Arc<ClientStats>,
 ) -> Result<Client, ClientError> {
-    let inner = inner.map_err(|error| ClientError::Build(Box::new(error)))?;
+    let inner = inner.map_err(|error| ClientError::Build(Box::new(without_credentials(error))))?;
     let namespace = inner.default_namespace().to_owned();
     let service = Middleware::new(inner, in_flight, Arc::clone(stats));
     Ok(Client::new(service, namespace))

@@ -3,24 +3,46 @@
 //! kube differs in these ways: a missing file in `KUBECONFIG` is an error, an empty
 //! `current-context` overrides that of the next file, an empty field counts as set, base64 must be
 //! on one line, `socks5h` is unknown, and `NO_PROXY` must have no empty entry and is matched against
-//! the proxy's address instead of the server's.
+//! the proxy's address instead of the server's. Its errors quote the file.
 
+mod file;
+
+use std::io;
 use std::path::{Path, PathBuf};
 
-use http::Uri;
+use http::{HeaderValue, Uri};
 use hyper_util::client::proxy::matcher::Matcher;
 use kube::Config;
-use kube::config::{AuthInfo, Cluster, ExecAuthCluster, Kubeconfig, KubeconfigError};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-use serde_json::{Map, Value};
+use kube::config::{AuthInfo, Cluster, ExecAuthCluster};
+
+use self::file::Files;
+pub use self::file::documents;
 
 /// Hosts that are never proxied, as in Go.
 const LOOPBACK: &str = "localhost,127.0.0.0/8,::1";
 
+/// Why a kubeconfig cannot be used. No message quotes a credential.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// No file was named, and there is no default.
+    #[error("cannot find a kubeconfig without a home directory")]
+    NoHome,
+    /// A file is missing or unreadable.
+    #[error("cannot read the kubeconfig {}: {}", .0.display(), .1)]
+    Read(PathBuf, io::Error),
+    /// No context was named, and there is no default.
+    #[error("the kubeconfig has no current context")]
+    NoCurrentContext,
+    /// No file defines this context.
+    #[error("the kubeconfig has no context {0:?}")]
+    NoContext(String),
+    /// A file is malformed, or an entry in use is.
+    #[error("{0}")]
+    Invalid(String),
+}
+
 /// A client configuration, and where in the kubeconfig its credentials are stored.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Loaded {
     /// The configuration of the chosen context.
     pub config: Config,
@@ -35,7 +57,7 @@ pub struct Loaded {
 ///
 /// # Errors
 /// If the file or context is missing or invalid.
-pub async fn read(path: Option<&Path>, context: Option<String>) -> Result<Config, KubeconfigError> {
+pub(crate) async fn read(path: Option<&Path>, context: Option<String>) -> Result<Config, Error> {
     Ok(load(path, context).await?.config)
 }
 
@@ -43,25 +65,26 @@ pub async fn read(path: Option<&Path>, context: Option<String>) -> Result<Config
 ///
 /// # Errors
 /// As for [`read`].
-pub async fn load(path: Option<&Path>, context: Option<String>) -> Result<Loaded, KubeconfigError> {
+pub async fn load(path: Option<&Path>, context: Option<String>) -> Result<Loaded, Error> {
     let files = match path {
         Some(path) => vec![path.to_owned()],
         None => default_paths()?,
     };
-    let file = merged(&files)?;
-    let name = context.or(file.current_context);
-    let name = name.ok_or(KubeconfigError::CurrentContextNotSet)?;
-    let context = file.contexts.into_iter().find(|named| named.name == name);
-    let context = context.and_then(|named| named.context);
-    let context = context.ok_or(KubeconfigError::LoadContext(name))?;
-    let mut clusters = file.clusters.into_iter();
-    let cluster = clusters.find(|named| named.name == context.cluster);
-    let cluster = cluster.and_then(|named| named.cluster);
-    let cluster = cluster.ok_or(KubeconfigError::LoadClusterOfContext(context.cluster))?;
-    let mut users = file.auth_infos.into_iter();
-    let user = users.find(|named| Some(&named.name) == context.user.as_ref());
-    let user = user.and_then(|named| named.auth_info).unwrap_or_default();
-    let mut config = configure(&cluster, user)?;
+    let all = Files::read(&files)?;
+    let name = context.or(all.current_context());
+    let name = name.ok_or(Error::NoCurrentContext)?;
+    let context = all.context(&name)?;
+    let context = context.ok_or_else(|| Error::NoContext(name.clone()))?;
+    let invalid = |why: String| {
+        let paths = Vec::from_iter(files.iter().map(|path| path.to_string_lossy()));
+        Error::Invalid(format!("{}, context {name:?}: {why}", paths.join(", ")))
+    };
+    let cluster_name = context.cluster.unwrap_or_default();
+    let cluster = all.cluster(&cluster_name)?;
+    let cluster =
+        cluster.ok_or_else(|| invalid(format!("there is no cluster {cluster_name:?}")))?;
+    let user = all.user(context.user.as_deref().unwrap_or_default())?;
+    let mut config = configure(&cluster, user.unwrap_or_default()).map_err(invalid)?;
     if let Some(namespace) = context.namespace {
         config.default_namespace = namespace;
     }
@@ -72,37 +95,72 @@ pub async fn load(path: Option<&Path>, context: Option<String>) -> Result<Loaded
     })
 }
 
+/// Returns the user of this name, if the file defines one.
+///
+/// # Errors
+/// If the file or the user is invalid.
+pub fn user(path: &Path, name: &str) -> Result<Option<AuthInfo>, Error> {
+    Files::read(&[path.to_owned()])?.user(name)
+}
+
+/// Removes `user:password@` from a URL. The HTTP client does not send it, and messages name the URL.
+#[must_use]
+pub fn without_login(url: &str) -> String {
+    let (scheme, rest) = url.split_at(url.find("://").map_or(0, |at| at + 3));
+    let authority = rest.split('/').next().unwrap_or_default();
+    let host = authority.rfind('@').map_or(0, |at| at + 1);
+    format!("{scheme}{}", &rest[host..])
+}
+
 /// Replaces `Config::from_custom_kubeconfig`, which reads the proxy variables and fails on values
 /// that kubectl accepts.
-fn configure(cluster: &Cluster, user: AuthInfo) -> Result<Config, KubeconfigError> {
-    let server = cluster.server.as_ref();
-    let server = server.ok_or(KubeconfigError::MissingClusterUrl)?;
+fn configure(cluster: &Cluster, user: AuthInfo) -> Result<Config, String> {
+    let server = without_login(cluster.server.as_ref().ok_or("the cluster has no server")?);
     if !server.contains("://") {
-        let message = format!("the server {server:?} has no scheme; write https://{server}");
-        return Err(KubeconfigError::Parse(Box::new(serde::de::Error::custom(
-            message,
-        ))));
+        return Err(format!(
+            "the server {server:?} has no scheme; write https://{server}"
+        ));
     }
-    let mut config = Config::new(server.parse().map_err(KubeconfigError::ParseClusterUrl)?);
+    let mut config = Config::new(server.parse().map_err(|_| "the server is not a URL")?);
     config.proxy_url = match cluster.proxy_url.as_deref().map(proxy_url) {
-        Some(url) => Some(url.parse().map_err(KubeconfigError::ParseProxyUrl)?),
+        Some(url) => Some(url.parse().map_err(|_| "proxy-url is not a URL")?),
         None => proxy_to(&config.cluster_url),
     };
     config.accept_invalid_certs = cluster.insecure_skip_tls_verify.unwrap_or_default();
     config.disable_compression = cluster.disable_compression.unwrap_or_default();
     config.tls_server_name.clone_from(&cluster.tls_server_name);
     // This reads the CA from its file or from base64.
-    let resolved = ExecAuthCluster::try_from(cluster)?;
+    let resolved = ExecAuthCluster::try_from(cluster).map_err(|error| error.to_string())?;
     if let Some(bundle) = &resolved.certificate_authority_data {
-        let mut blocks = pem::parse_many(bundle).map_err(KubeconfigError::ParseCertificates)?;
+        let mut blocks = pem::parse_many(bundle).map_err(|_| "certificate-authority is not PEM")?;
         blocks.retain(|block| block.tag() == "CERTIFICATE");
         config.root_cert = Some(blocks.into_iter().map(pem::Pem::into_contents).collect());
     }
-    config.auth_info = user;
+    config.auth_info = with_valid_token(user)?;
     if let Some(exec) = &mut config.auth_info.exec {
         exec.cluster = exec.provide_cluster_info.then_some(resolved);
     }
     Ok(config)
+}
+
+/// kube panics if a token is not valid in a header, and keeps the line break at the end of a file.
+fn with_valid_token(mut user: AuthInfo) -> Result<AuthInfo, &'static str> {
+    if let Some(Ok(text)) = user.token_file.as_ref().map(std::fs::read_to_string)
+        && text.trim() != text
+    {
+        user.token = Some(text.trim().into());
+    }
+    // Only its serialized form reveals the token.
+    let fields = serde_json::json!(user);
+    let tokens = [
+        &fields["token"],
+        &fields["auth-provider"]["config"]["id-token"],
+    ];
+    let mut tokens = tokens.into_iter().filter_map(|token| token.as_str());
+    if tokens.any(|token| HeaderValue::from_str(token).is_err()) {
+        return Err("the user's token has a line break or another control character");
+    }
+    Ok(user)
 }
 
 /// Returns a proxy's URL as kube needs it. With `socks5`, kube and Go both let the proxy resolve names.
@@ -121,7 +179,7 @@ pub fn proxy_to(server: &Uri) -> Option<Uri> {
 }
 
 /// Returns the existing files in `KUBECONFIG`, or else `~/.kube/config`.
-fn default_paths() -> Result<Vec<PathBuf>, KubeconfigError> {
+fn default_paths() -> Result<Vec<PathBuf>, Error> {
     let listed = std::env::var_os("KUBECONFIG").unwrap_or_default();
     let listed = std::env::split_paths(&listed).filter(|path| !path.as_os_str().is_empty());
     let (existing, missing): (Vec<_>, Vec<_>) = listed.partition(|path| path.exists());
@@ -132,45 +190,8 @@ fn default_paths() -> Result<Vec<PathBuf>, KubeconfigError> {
         // Reading them fails with an error that names the first.
         return Ok(missing);
     }
-    let home = std::env::home_dir().ok_or(KubeconfigError::FindPath)?;
+    let home = std::env::home_dir().ok_or(Error::NoHome)?;
     Ok(vec![home.join(".kube").join("config")])
-}
-
-/// Merges the files. The first to set a value wins.
-fn merged(paths: &[PathBuf]) -> Result<Kubeconfig, KubeconfigError> {
-    paths.iter().try_fold(Kubeconfig::default(), |all, path| {
-        let mut next = Kubeconfig::read_from(path)?;
-        next.current_context = next.current_context.filter(|name| !name.is_empty());
-        // kube has resolved each path against the file's directory, even an empty one.
-        let empty_path = path.parent().unwrap_or(path).join("");
-        let empty_path = empty_path.to_str().unwrap_or_default();
-        for named in &mut next.clusters {
-            normalize(&mut named.cluster, empty_path);
-        }
-        for named in &mut next.auth_infos {
-            normalize(&mut named.auth_info, empty_path);
-        }
-        all.merge(next)
-    })
-}
-
-/// Unsets the empty fields of a cluster or user, and joins the lines of its base64 data. It goes
-/// through JSON because kube hides some of the fields in secret strings.
-fn normalize<Entry: Serialize + DeserializeOwned>(entry: &mut Option<Entry>, empty_path: &str) {
-    let normalized = || {
-        let mut fields: Map<_, _> =
-            serde_json::from_value(serde_json::to_value(&*entry).ok()?).ok()?;
-        fields.retain(|_, value| value != "" && value != empty_path);
-        for (key, value) in &mut fields {
-            if let (true, Value::String(data)) = (key.ends_with("-data"), value) {
-                data.retain(|character| !matches!(character, '\r' | '\n'));
-            }
-        }
-        serde_json::from_value(Value::Object(fields)).ok()
-    };
-    if let Some(normalized) = normalized() {
-        *entry = Some(normalized);
-    }
 }
 
 /// Returns the proxy that the environment variables select for `server`.
@@ -210,7 +231,7 @@ fn proxy(server: &Uri, variable: impl Fn(&str) -> Option<String>) -> Option<Uri>
 
 #[cfg(test)]
 mod tests {
-    use kube::config::KubeConfigOptions;
+    use kube::config::{KubeConfigOptions, Kubeconfig};
     use temp_dir::TempDir;
 
     use super::*;
@@ -234,9 +255,11 @@ contexts: [{name: home, context: {cluster: home}}]
             std::fs::write(&path, text).unwrap();
             path
         });
-        let file = merged(&paths).unwrap();
-        assert_eq!(file.current_context.as_deref(), Some("home"));
-        assert_eq!(file.clusters.len(), 2);
+        let files = Files::read(&paths).unwrap();
+        assert_eq!(files.current_context().as_deref(), Some("home"));
+        for name in ["work", "home"] {
+            assert!(files.cluster(name).unwrap().is_some(), "{name}");
+        }
     }
 
     #[tokio::test]
@@ -259,7 +282,10 @@ users: [{name: a, user: {exec: {command: login, provideClusterInfo: true}}}]
         let mut ours = read(Some(&path), None).await.unwrap();
         let proxy = ours.proxy_url.take().unwrap();
         assert_eq!(proxy, "http://bastion:3128/");
-        let (file, options) = (merged(&[path]).unwrap(), KubeConfigOptions::default());
+        let (file, options) = (
+            Kubeconfig::read_from(path).unwrap(),
+            KubeConfigOptions::default(),
+        );
         let mut theirs = Config::from_custom_kubeconfig(file, &options)
             .await
             .unwrap();

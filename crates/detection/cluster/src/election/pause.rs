@@ -1,8 +1,12 @@
-//! Carries a pause from a deleted Lease to its replacement. Operators delete the Lease to force an
-//! election, which must not resume marking.
+//! Ends a pause at its expiry, and carries one from a deleted Lease to its replacement. Operators delete
+//! the Lease to force an election, which must not resume marking.
+//!
+//! Only the leader reads the expiry, and it removes the annotation. Everything else, in any release,
+//! treats the annotation's presence as the pause, so no two clocks can disagree about its end.
 
 use std::time::Duration;
 
+use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt;
 use swimlet_protocol::Moment;
@@ -14,6 +18,33 @@ use super::{PAUSE_ANNOTATION, pause_annotation};
 const CARRIED_FROM: &str = "swimlet.dev/pause-carried-from";
 /// An aggregator that has not read the Lease for this long may have missed the end of the pause.
 const CURRENT_FOR: Duration = Duration::from_secs(30);
+/// Precedes the expiry. It is not a hold's `until`, because pauses that were written by hand with that
+/// word have never expired.
+const EXPIRES: &str = "expires=";
+
+/// Returns the value of [`PAUSE_ANNOTATION`] for a pause. A reason that would be read as something else
+/// is quoted.
+#[must_use]
+pub fn pause_value(until: Option<Timestamp>, reason: &str) -> String {
+    match until {
+        Some(until) => format!("{EXPIRES}{until} {reason}"),
+        None if reason == "false" || expiry(reason).is_some() => format!("\"{reason}\""),
+        None => reason.to_owned(),
+    }
+}
+
+/// Removes an expired pause from a Lease that is about to be written. The write's resourceVersion
+/// protects a pause that was set meanwhile.
+pub(super) fn remove_if_expired(lease: &mut Lease, now: Timestamp) {
+    let until = pause_annotation(lease).and_then(expiry);
+    if until.is_some_and(|until| until <= now) {
+        lease.annotations_mut().remove(PAUSE_ANNOTATION);
+    }
+}
+
+fn expiry(value: &str) -> Option<Timestamp> {
+    value.strip_prefix(EXPIRES)?.split(' ').next()?.parse().ok()
+}
 
 /// The pause on the Lease that was read last.
 pub(super) struct KnownPause {
@@ -57,6 +88,24 @@ mod tests {
     fn lease(uid: &str, annotations: Value) -> Lease {
         serde_json::from_value(json!({"metadata": {"uid": uid, "annotations": annotations}}))
             .unwrap()
+    }
+
+    #[test]
+    fn only_a_pause_with_a_past_expiry_is_removed() {
+        let now: Timestamp = "2027-01-01T12:00:00Z".parse().unwrap();
+        let later = now + Duration::from_secs(1);
+        for (value, stays) in [
+            (pause_value(Some(now), "why"), false),
+            (pause_value(Some(later), "why"), true),
+            (pause_value(None, "false"), true),
+            (pause_value(None, &format!("expires={now}")), true),
+            (format!("until {now}: written by hand"), true),
+            ("expires=soon".to_owned(), true),
+        ] {
+            let mut lease = lease("a", json!({PAUSE_ANNOTATION: value}));
+            remove_if_expired(&mut lease, now);
+            assert_eq!(pause_annotation(&lease).is_some(), stays, "{value}");
+        }
     }
 
     #[test]

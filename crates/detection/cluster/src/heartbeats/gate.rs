@@ -4,16 +4,14 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use swimlet_protocol::NodeName;
-use tokio::sync::watch;
 
 use crate::Mode;
 use crate::watches::store::NodeStore;
 
 /// When the leader sends heartbeat requests.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HeartbeatRequests {
     /// Only to nodes in enforce mode.
-    #[default]
     Auto,
     /// In observe mode too, so that it reports what enforce mode would do.
     Always,
@@ -50,28 +48,11 @@ impl FromStr for HeartbeatRequests {
     }
 }
 
-/// What is reported to the judge, besides the pods that run.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Routing {
-    /// Nothing, because its caller passes it no routes.
-    #[default]
-    RunningPods,
-    Pods,
-    PodsAndNodes,
-}
-
-/// When and how the leader sends heartbeat requests.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Setting {
-    pub(crate) when: HeartbeatRequests,
-    pub(crate) routing: Routing,
-}
-
 /// The setting, applied to the modes in the Node store.
 #[derive(Clone)]
 pub(super) struct Gate {
-    /// Constant once the tasks run.
-    pub(super) setting: watch::Receiver<Setting>,
+    pub(super) when: HeartbeatRequests,
+    pub(super) through_nodes: bool,
     pub(super) store: Arc<NodeStore>,
 }
 
@@ -81,22 +62,17 @@ impl Gate {
     }
 
     pub(super) fn allows_in(&self, mode: Mode) -> bool {
-        self.setting.borrow().when.is_on(mode)
-    }
-
-    pub(super) fn routing(&self) -> Routing {
-        self.setting.borrow().routing
+        self.when.is_on(mode)
     }
 
     pub(super) fn allows_through_node(&self, node: &NodeName) -> bool {
-        self.routing() == Routing::PodsAndNodes && self.allows(node)
+        self.through_nodes && self.allows(node)
     }
 
     /// Returns once requests may be allowed for any node.
     pub(super) async fn opened(&self) {
-        let when = self.setting.borrow().when;
         let is_open = |&enforced: &bool| {
-            when.is_on(if enforced {
+            self.allows_in(if enforced {
                 Mode::Enforce
             } else {
                 Mode::Observe

@@ -4,16 +4,16 @@
 //! acts. The kubelet resets it in an ordinary status report. Like a mark, the patch follows a live read
 //! and has the Node's UID and resourceVersion as preconditions.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use futures::{StreamExt, stream};
 use kube::api::{Api, Patch, PatchParams};
 use serde_json::{Value, json};
-use swimlet_protocol::{NodeName, lock};
-use swimlet_verdict::{NodeRef, NodeRoute, NodeSeen, ReadyStatus, Routes};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
+use swimlet_client::{CALL_TIMEOUT, may_request};
+use swimlet_judge::{Input, NODE_REQUESTS_AT_ONCE, NodeRef, NodeRoute, Routes};
+use swimlet_protocol::NodeName;
+use tokio::sync::{mpsc, watch};
 
-use super::REQUESTS_AT_ONCE;
 use super::failure_log::FailureLog;
 use super::gate::Gate;
 use super::pod::PodCache;
@@ -21,21 +21,14 @@ use crate::connection::fault::{self, Fault};
 use crate::objects::node::{NodeView, REQUEST_BUILD};
 use crate::tasks::context::Context;
 use crate::watches::list_watch::Watched;
-use crate::writes::writer::deadlines::CALL_TIMEOUT;
 
 /// It distinguishes these patches from marks, in managed fields and in the audit log.
 pub const NODE_FIELD_MANAGER: &str = "swimlet-heartbeat";
 
-/// A request, with its permit, one of the [`REQUESTS_AT_ONCE`]. One that failed keeps its permit until the
-/// judge has taken the failure, which bounds both queues.
-type Request = (NodeRef, OwnedSemaphorePermit);
-
 /// The judge's side of the routes, and of the requests through Nodes.
 #[derive(Clone)]
-pub struct Router {
-    sender: mpsc::Sender<Request>,
-    permits: Arc<Semaphore>,
-    failed: Arc<Mutex<Vec<Request>>>,
+pub(crate) struct Router {
+    sender: mpsc::Sender<NodeRef>,
     pods: watch::Receiver<PodCache>,
     gate: Gate,
 }
@@ -54,9 +47,15 @@ enum Failure {
 }
 
 impl Router {
-    /// Returns the value for [`swimlet_verdict::Judge::set_routes`].
-    #[must_use]
-    pub fn routes(&self, node: &NodeName) -> Routes {
+    /// Queues a request. Returns its Node if the queue is full.
+    pub(crate) fn send(&self, node: NodeRef) -> Result<(), NodeRef> {
+        self.sender
+            .try_send(node)
+            .map_err(|error| error.into_inner())
+    }
+
+    /// Returns how a node's kubelet can be asked.
+    pub(crate) fn routes(&self, node: &NodeName) -> Routes {
         let agent_runs = self.pods.borrow().newest(node).is_some_and(|pod| pod.runs);
         let through_node = if !self.gate.allows_through_node(node) {
             NodeRoute::Off
@@ -65,33 +64,11 @@ impl Router {
         } else {
             NodeRoute::Idle
         };
-        let mut routes = Routes::new(agent_runs, through_node);
-        routes.kubelet_minor = self.gate.store.kubelet_minor(node);
-        routes
-    }
-
-    /// Sends a request through each Node that `next` returns, while fewer than [`REQUESTS_AT_ONCE`] are
-    /// in flight. The others wait in the judge, so a slow API server makes none of them fail.
-    pub fn send_from(&self, mut next: impl FnMut() -> Option<NodeRef>) {
-        while let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned()
-            && let Some(node) = next()
-        {
-            if let Err(stopped) = self.sender.try_send((node, permit)) {
-                lock(&self.failed).push(stopped.into_inner());
-            }
+        Routes {
+            agent_runs,
+            node: through_node,
+            kubelet_minor: self.gate.store.kubelet_minor(node),
         }
-    }
-
-    /// Returns the Nodes whose request has failed since the last call.
-    #[must_use]
-    pub fn take_failed(&self) -> Vec<NodeRef> {
-        lock(&self.failed).drain(..).map(|(node, _)| node).collect()
-    }
-}
-
-impl std::fmt::Debug for Router {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Router").finish_non_exhaustive()
     }
 }
 
@@ -101,28 +78,29 @@ pub(super) fn task(
     pods: watch::Receiver<PodCache>,
     gate: Gate,
 ) -> (Router, impl Future<Output = ()>) {
-    let (sender, mut queue) = mpsc::channel(REQUESTS_AT_ONCE);
-    let router = Router {
-        sender,
-        permits: Arc::new(Semaphore::new(REQUESTS_AT_ONCE)),
-        failed: Arc::default(),
-        pods,
-        gate,
-    };
+    let (sender, mut queue) = mpsc::channel(NODE_REQUESTS_AT_ONCE);
+    let router = Router { sender, pods, gate };
     // This copy keeps the queue open, because dropping every handle stops no task.
     let own = router.clone();
     let task = async move {
         let (context, gate) = (&*context, &own.gate);
         let mut results = stream::poll_fn(|waker| queue.poll_recv(waker))
-            .map(|request: Request| async move { (send(context, gate, &request.0).await, request) })
-            .buffer_unordered(REQUESTS_AT_ONCE);
+            .map(|node: NodeRef| async move { (send(context, gate, &node).await, node) })
+            .buffer_unordered(NODE_REQUESTS_AT_ONCE);
         let mut log = FailureLog::new("the Node's status");
-        while let Some((result, request)) = results.next().await {
+        while let Some((result, node)) = results.next().await {
+            let is_stored = result.is_ok();
             if let Err(failure) = result {
                 let is_expected =
                     matches!(failure, Failure::Overtaken | Failure::Api(Fault::Conflict));
-                log.record(&request.0.name, &failure, is_expected);
-                lock(&own.failed).push(request);
+                log.record(&node.name, &failure, is_expected);
+            }
+            if context
+                .send(Input::NodeRequestEnded { node, is_stored })
+                .await
+                .is_err()
+            {
+                return;
             }
         }
     };
@@ -153,15 +131,6 @@ async fn send(context: &Context, gate: &Gate, node: &NodeRef) -> Result<(), Fail
     let patch = Patch::Merge(patch);
     let patched = fault::timed(CALL_TIMEOUT, nodes.patch_status(name, &params, &patch)).await?;
     patched.has_request().then_some(()).ok_or(Failure::Undone)
-}
-
-/// Returns whether a live read of a Node still allows the request that the judge made for `node`.
-#[must_use]
-pub fn may_request(live: &NodeSeen, node: &NodeRef) -> bool {
-    let status = live.ready.as_ref().map(|ready| ready.status);
-    live.node == *node
-        && !(live.hold || live.agentless)
-        && matches!(status, Some(ReadyStatus::True | ReadyStatus::False))
 }
 
 /// Returns the merge patch of a request through a Node's status, without its preconditions. Tools parse

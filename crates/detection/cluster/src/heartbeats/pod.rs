@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
+use swimlet_judge::{AgentPod, HeartbeatRequest};
 use swimlet_protocol::NodeName;
-use swimlet_verdict::{AgentPod, HeartbeatRequest};
 
 use super::status::Status;
 use super::toleration::{Carrier, Toleration};
-use crate::limits::NODES_MAX;
 use crate::watches::list_watch::Watched;
+use swimlet_client::NODES_MAX;
 
 /// The maximum number of cached pods. A node has two only briefly, during a replacement.
 const PODS_MAX: usize = 2 * NODES_MAX;

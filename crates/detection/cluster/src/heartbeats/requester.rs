@@ -15,11 +15,10 @@ use http::header::CONTENT_TYPE;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Patch, PatchParams};
 use serde_json::Value;
+use swimlet_judge::{ECHO_GAP_MAX, HeartbeatRequest, Input};
 use swimlet_protocol::NodeName;
-use swimlet_verdict::constants::ECHO_GAP_MAX;
-use swimlet_verdict::{HeartbeatRequest, Input};
 use tokio::sync::mpsc::error::TrySendError;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::backlog::Backlog;
@@ -51,6 +50,8 @@ type Queued = (HeartbeatRequest, Instant);
 pub(crate) struct RequestQueue {
     sender: mpsc::Sender<Queued>,
     gate: Gate,
+    /// Signals that a request has entered or left the queue.
+    pub(crate) changed: Arc<Notify>,
     pub(crate) stats: Arc<HeartbeatStats>,
 }
 
@@ -65,6 +66,7 @@ impl RequestQueue {
             return Err(request.node);
         }
         let queued = self.sender.try_send((request, Instant::now()));
+        self.changed.notify_one();
         queued.map_err(|error| {
             if matches!(error, TrySendError::Full(_)) {
                 self.stats.queue_overflow.fetch_add(1, Ordering::Relaxed);
@@ -77,6 +79,7 @@ impl RequestQueue {
 /// The task that empties the queue.
 pub(super) struct Requester {
     queue: mpsc::Receiver<Queued>,
+    changed: Arc<Notify>,
     patcher: Patcher,
 }
 
@@ -125,7 +128,7 @@ impl From<kube::Error> for Failure {
     fn from(error: kube::Error) -> Self {
         match error {
             kube::Error::Service(cause) if cause.is::<Aborted>() => Self::Aborted,
-            other => Fault::from(other).into(),
+            other => crate::fault_of(other).into(),
         }
     }
 }
@@ -145,12 +148,21 @@ impl Requester {
             cache,
             gate: gate.clone(),
         };
+        let changed = Arc::<Notify>::default();
         let requests = RequestQueue {
+            changed: Arc::clone(&changed),
             sender,
             gate,
             stats,
         };
-        (requests, Self { queue, patcher })
+        (
+            requests,
+            Self {
+                queue,
+                changed,
+                patcher,
+            },
+        )
     }
 
     /// Runs until the judge's input channel closes.
@@ -159,6 +171,7 @@ impl Requester {
         let mut backlog = Backlog::default();
         let requests = stream::poll_fn(|context| {
             let next = ready!(self.queue.poll_recv(context));
+            self.changed.notify_one();
             Poll::Ready(next.map(|(request, queued)| {
                 (request, queued, backlog.sheds(queued, self.queue.len()))
             }))

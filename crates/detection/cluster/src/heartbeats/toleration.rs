@@ -25,7 +25,6 @@ pub(super) struct Toleration {
 
 /// Added to a value that the toleration already has, because a patch that changes nothing does not raise
 /// the generation. A pod that was restored from a backup starts again at generation 1 with its old value.
-/// Release 0.3.0 ignores such a request, and overwrites it with its next one.
 const ALTERNATE_OFFSET: u64 = 1_000_000_000;
 
 /// The toleration that carries a pod's requests.
@@ -130,7 +129,7 @@ mod tests {
                     let after = find(&[&toleration(key, written.unwrap())]).unwrap();
                     assert_ne!(after, before);
                     assert_eq!(after.requested(), generation + 1);
-                    // Release 0.3.0 understands only the plain value.
+                    // The value alternates.
                     assert!(after.value == generation + 1 || before.value == generation + 1);
                 }
             }

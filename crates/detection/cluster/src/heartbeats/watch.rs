@@ -6,18 +6,17 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
-use swimlet_protocol::NodeName;
-use swimlet_verdict::{AgentPod, Input};
+use swimlet_judge::{AgentPod, Input};
+use swimlet_protocol::{Backoff, NodeName};
 use tokio::sync::watch;
 
 use super::HeartbeatStats;
-use super::gate::{Gate, Routing};
+use super::gate::Gate;
 use super::pod::{PodCache, PodView, Target};
 use crate::connection::access::DENIAL_CAUSES;
 use crate::connection::fault::Fault;
 use crate::tasks::context::{Closed, Context};
 use crate::watches::list_watch::{Collection, Event, Failure, ListWatch};
-use swimlet_protocol::Backoff;
 
 /// The longest delay between retries while the list or the watch is forbidden.
 const FORBIDDEN_RETRY_MAX: Duration = Duration::from_secs(300);
@@ -132,7 +131,7 @@ impl PodWatch {
         let old = self.cache.send_replace(cache);
         nodes.extend(old.nodes().cloned());
         for node in nodes {
-            let before = self.reported(old.newest(&node));
+            let before = reported(old.newest(&node));
             self.report(node, before.as_ref()).await?;
         }
         Ok(())
@@ -149,16 +148,7 @@ impl PodWatch {
     }
 
     fn current(&self, node: &NodeName) -> Option<Reported> {
-        self.reported(self.cache.borrow().newest(node))
-    }
-
-    fn reported(&self, target: Option<&Target>) -> Option<Reported> {
-        let is_routed = self.gate.routing() != Routing::RunningPods;
-        let Target { pod, runs, .. } = target.filter(|target| target.runs || is_routed)?;
-        Some(Reported {
-            pod: pod.clone(),
-            runs: *runs,
-        })
+        reported(self.cache.borrow().newest(node))
     }
 
     /// Reports the node's pod if the judge knows a different one. `before` was cached until now.
@@ -195,6 +185,13 @@ impl PodWatch {
         self.listed = None;
         self.replace(PodCache::default()).await
     }
+}
+
+fn reported(target: Option<&Target>) -> Option<Reported> {
+    target.map(|Target { pod, runs, .. }| Reported {
+        pod: pod.clone(),
+        runs: *runs,
+    })
 }
 
 fn store(cache: &mut PodCache, pod: &PodView, stats: &HeartbeatStats) {

@@ -12,8 +12,6 @@ use jiff::Timestamp;
 /// The annotation that stops swimlet from marking one Node: `[[until] TIME] [REASON]`. There is no
 /// hold if it is absent, `false` or expired. A value that cannot be parsed is a hold.
 pub const HOLD_ANNOTATION: &str = "swimlet.dev/hold";
-/// Longer reasons are truncated, because an annotation may have 256 KiB.
-const REASON_CHARS_MAX: usize = 200;
 
 /// A parsed `swimlet.dev/hold` annotation, which stops swimlet from marking a Node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,6 +25,20 @@ pub struct Hold {
 }
 
 impl Hold {
+    /// Longer reasons are truncated, because an annotation may have 256 KiB.
+    pub const REASON_CHARS_MAX: usize = 200;
+
+    /// Returns the annotation's value for a hold. A reason that would be read as something else is quoted.
+    #[must_use]
+    pub fn value(until: Option<Timestamp>, reason: &str) -> String {
+        let is_plain = |hold: Self| hold.until.is_none() && hold.unreadable.is_none();
+        match until {
+            Some(until) => format!("until {until}: {reason}"),
+            None if Self::parse(reason).is_some_and(is_plain) => reason.to_owned(),
+            None => format!("\"{reason}\""),
+        }
+    }
+
     /// Returns the hold in a Node's annotations, if there is one.
     #[must_use]
     pub fn among(annotations: &BTreeMap<String, String>) -> Option<Self> {
@@ -99,7 +111,7 @@ fn split_word(text: &str) -> (&str, &str) {
 }
 
 fn truncate(text: &str) -> String {
-    text.chars().take(REASON_CHARS_MAX).collect()
+    text.chars().take(Hold::REASON_CHARS_MAX).collect()
 }
 
 #[cfg(test)]

@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use k8s_openapi::api::coordination::v1::Lease;
 use siphasher::sip::SipHasher13;
-use swimlet_verdict::LeaseRead;
-use swimlet_verdict::constants::LEASE_DURATION_DEFAULT;
+use swimlet_judge::{LEASE_DURATION_DEFAULT, LeaseRead};
 
 /// The namespace of the kubelets' Leases.
-pub const NODE_LEASE_NAMESPACE: &str = "kube-node-lease";
+pub(crate) const NODE_LEASE_NAMESPACE: &str = "kube-node-lease";
 
 /// Returns whether a kubelet still renews this Lease.
 ///

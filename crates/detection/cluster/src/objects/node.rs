@@ -9,13 +9,11 @@ use std::net::IpAddr;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference, Time};
 use kube::Resource;
 use serde::{Deserialize, Deserializer};
+use swimlet_judge::{Lifecycle, NodeRef, NodeSeen, NodeUid, ReadyCondition, ReadyStatus, Verdict};
 use swimlet_protocol::{ClusterId, MemberKey, Role, Zone};
-use swimlet_verdict::{
-    Lifecycle, NodeRef, NodeSeen, NodeUid, ReadyCondition, ReadyStatus, Verdict,
-};
 
 use crate::objects::hold::{HOLD_ANNOTATION, Hold};
 use crate::objects::node_facts::{ZONE_LABEL, is_being_removed, reports_shutdown};
@@ -61,6 +59,8 @@ pub(crate) struct NodeView {
 pub(crate) struct SpecView {
     #[serde(default)]
     taints: Vec<TaintView>,
+    #[serde(default)]
+    pub(crate) unschedulable: bool,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -354,6 +354,7 @@ pub(crate) fn slim_metadata<'de, D: Deserializer<'de>>(from: D) -> Result<Object
         deletion_timestamp: Option<Time>,
         labels: Option<BTreeMap<String, String>>,
         annotations: Option<BTreeMap<String, String>>,
+        owner_references: Option<Vec<OwnerReference>>,
     }
     let slim = Slim::deserialize(from)?;
     let annotations = slim.annotations.map(|mut annotations| {
@@ -364,6 +365,7 @@ pub(crate) fn slim_metadata<'de, D: Deserializer<'de>>(from: D) -> Result<Object
         name: slim.name,
         namespace: slim.namespace,
         uid: slim.uid,
+        owner_references: slim.owner_references,
         resource_version: slim.resource_version,
         deletion_timestamp: slim.deletion_timestamp,
         labels: slim.labels,

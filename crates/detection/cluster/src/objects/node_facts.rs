@@ -4,7 +4,7 @@
 //! these definitions so that they agree about it.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use swimlet_verdict::Lifecycle;
+use swimlet_judge::Lifecycle;
 
 /// The label that names a Node's zone.
 pub const ZONE_LABEL: &str = "topology.kubernetes.io/zone";

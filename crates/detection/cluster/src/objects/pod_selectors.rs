@@ -37,7 +37,6 @@ pub struct PodSelectors(Vec<Selector>);
 
 /// Why a text is not a list of selectors.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum SelectorError {
     /// This part of a selector is malformed.
     #[error(
@@ -64,7 +63,7 @@ impl PodSelectors {
     }
 
     /// Returns whether a pod gives its node a delay of at least
-    /// [`WAITING_POD_DELAY`](swimlet_verdict::WAITING_POD_DELAY): it is selected, and not exempt.
+    /// [`WAITING_POD_DELAY`](swimlet_judge::WAITING_POD_DELAY): it is selected, and not exempt.
     #[must_use]
     pub fn delays_node(&self, labels: &Map, annotations: &Map) -> bool {
         !is_exempt(annotations) && self.iter().any(|selector| selector.matches(labels))

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use swimlet_verdict::Policy;
+use swimlet_judge::Policy;
 
 /// A Node's labels.
-pub type Labels = BTreeMap<String, String>;
+pub(crate) type Labels = BTreeMap<String, String>;
 
 type Resolve = dyn Fn(&Labels) -> Option<Policy> + Send + Sync;
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kube::ResourceExt;
+use swimlet_judge::{Limit, Mode, Percent, Policy, Profile};
 use swimlet_policy::{self as crd, Defaults, NodeLivenessPolicy};
-use swimlet_verdict::{Limit, Mode, Percent, Policy, Profile};
 
 use crate::objects::policy::{Labels, PolicyResolver};
 
@@ -15,12 +15,13 @@ pub(crate) type Summaries = Option<Arc<[PoolSummary]>>;
 
 /// The nodes that one `NodeLivenessPolicy` selects.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PoolSummary {
     /// The policy's name.
     pub name: String,
     /// The policy's mode.
     pub mode: Mode,
+    /// The policy's own node mark delay, if it has one.
+    pub node_mark_delay: Option<Duration>,
     /// How many nodes it selects.
     pub selected: usize,
     /// How many of them swimlet has marked.
@@ -89,7 +90,7 @@ impl Pools {
         for policy in resolved.policies() {
             if let Some(max_marked) = policy.spec.max_marked {
                 let (name, mode) = (policy.name_any(), mode(policy.spec.mode));
-                settings = settings.also_in_pool(&name, limit(max_marked), mode);
+                settings = settings.in_pool(&name, limit(max_marked), mode);
             }
         }
         Some(settings)
@@ -104,6 +105,8 @@ pub(crate) fn summarize(
     let empty = |policy: &NodeLivenessPolicy| PoolSummary {
         name: policy.name_any(),
         mode: mode(policy.spec.mode),
+        node_mark_delay: (policy.spec.node_mark_delay_seconds)
+            .map(|seconds| Duration::from_secs(seconds.into())),
         selected: 0,
         marked: 0,
         overlapping: 0,
@@ -200,9 +203,14 @@ mod tests {
     #[test]
     fn a_node_gets_its_policy_or_none() {
         let (pools, _) = example();
-        let fast = Policy::new(Mode::Enforce, Profile::Fast).in_pool("a", Limit::Count(3));
+        let fast =
+            Policy::new(Mode::Enforce, Profile::Fast).in_pool("a", Limit::Count(3), Mode::Enforce);
         assert_eq!(pools.resolve(&labels("a")), Some(fast));
-        let none = Policy::new(Mode::Enforce, Profile::Cautious).in_pool("c", Limit::Count(0));
+        let none = Policy::new(Mode::Enforce, Profile::Cautious).in_pool(
+            "c",
+            Limit::Count(0),
+            Mode::Enforce,
+        );
         assert_eq!(pools.resolve(&labels("c")), Some(none));
         assert_eq!(pools.resolve(&labels("x")), None);
     }
@@ -212,12 +220,12 @@ mod tests {
         let (pools, summaries) = example();
         let tenth = Limit::Percent(Percent::new(10).unwrap());
         let observed = Policy::new(Mode::Observe, Profile::Cautious)
-            .also_in_pool("a", Limit::Count(3), Mode::Enforce)
-            .also_in_pool("b", tenth, Mode::Observe);
+            .in_pool("a", Limit::Count(3), Mode::Enforce)
+            .in_pool("b", tenth, Mode::Observe);
         assert_eq!(pools.resolve(&labels("a b")), Some(observed));
         let enforced = Policy::new(Mode::Enforce, Profile::Cautious)
-            .in_pool("a", Limit::Count(3))
-            .also_in_pool("c", Limit::Count(0), Mode::Enforce);
+            .in_pool("a", Limit::Count(3), Mode::Enforce)
+            .in_pool("c", Limit::Count(0), Mode::Enforce);
         assert_eq!(pools.resolve(&labels("a c")), Some(enforced));
 
         let counts = |pool: &PoolSummary| (pool.selected, pool.marked, pool.overlapping);

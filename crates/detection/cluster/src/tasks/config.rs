@@ -1,9 +1,14 @@
 //! The configuration of the Kubernetes client tasks.
 
+use std::time::Duration;
+
+use swimlet_judge::{DEFAULT_NODE_MARK_DELAY, Profile};
 use swimlet_protocol::ClusterId;
 
 use crate::Mode;
 use crate::election::ElectionConfig;
+use crate::heartbeats::HeartbeatRequests;
+use crate::objects::pod_selectors::PodSelectors;
 
 /// The configuration of the Kubernetes client tasks.
 #[derive(Clone, Debug)]
@@ -12,6 +17,20 @@ pub struct KubeClientConfig {
     pub cluster: ClusterId,
     /// Whether to mark nodes or only report, for nodes without a policy.
     pub mode: Mode,
+    /// The profile of nodes whose policy sets none.
+    pub profile: Profile,
+    /// The node mark delay of nodes whose policy sets none.
+    pub node_mark_delay: Duration,
+    /// The ConfigMap in the Lease's namespace whose `mode` can lower [`Self::mode`].
+    pub mode_config_map: Option<String>,
+    /// When to watch the agent pods in the Lease's namespace, and send heartbeat requests.
+    pub heartbeat_requests: HeartbeatRequests,
+    /// Whether heartbeat requests may also go through Nodes.
+    pub asks_through_nodes: bool,
+    /// Whether to mark the endpoints of a failed control-plane node after its pods.
+    pub marks_endpoints: bool,
+    /// The pods that wait for their Node.
+    pub pod_selectors: PodSelectors,
     /// The leader election's Lease, identity and timing.
     pub election: ElectionConfig,
     /// The name of both the Secret and the ConfigMap that store the mesh CA; `None` if certificates
@@ -19,4 +38,25 @@ pub struct KubeClientConfig {
     pub ca: Option<String>,
     /// The seed for all random jitter.
     pub seed: u64,
+}
+
+impl KubeClientConfig {
+    /// Returns the default timing, without any optional task.
+    #[must_use]
+    pub fn new(cluster: ClusterId, mode: Mode, election: ElectionConfig, seed: u64) -> Self {
+        Self {
+            cluster,
+            mode,
+            profile: Profile::Default,
+            node_mark_delay: DEFAULT_NODE_MARK_DELAY,
+            mode_config_map: None,
+            heartbeat_requests: HeartbeatRequests::Auto,
+            asks_through_nodes: false,
+            marks_endpoints: false,
+            pod_selectors: PodSelectors::default(),
+            election,
+            ca: None,
+            seed,
+        }
+    }
 }

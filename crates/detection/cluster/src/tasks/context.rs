@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use swimlet_verdict::Input;
+use swimlet_judge::Input;
 use tokio::sync::{mpsc, watch};
 
 use crate::connection::client::Clients;

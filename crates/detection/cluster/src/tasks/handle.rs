@@ -1,16 +1,16 @@
 //! The interface between the Kubernetes client tasks and the rest of the process.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use swimlet_protocol::{NodeName, lock};
-use swimlet_verdict::{
-    ApiHealth, Decision, HeartbeatRequest, Input, LeaseRead, Mode, NodeRef, Notice, Policy,
-    SignsOfLife, WatchHealth, WriteOutcome,
+use swimlet_judge::{
+    ApiHealth, HeartbeatRequest, Input, LeaseRead, Mode, NodeRef, Notice, PodOrder, Policy,
+    WatchHealth, WriteOutcome,
 };
+use swimlet_protocol::{NodeName, lock};
 use tokio::sync::watch;
 
 use crate::connection::access::Access;
@@ -25,10 +25,11 @@ use crate::watches::nodes::WatchStats;
 use crate::watches::regime::{self, RegimeReport, SourceReport};
 use crate::watches::store::NodeStore;
 use crate::writes::events::{EventStats, NoticeRecorder};
+use crate::writes::pods::PodStats;
+use crate::writes::pods::changes::PodsChanged;
 use crate::writes::pods::shared::SharedMarks;
-use crate::writes::pods::{PodSelectors, PodStats};
-use crate::writes::writer::schedule::Submission;
 use crate::writes::writer::{Queue, WriterStats};
+use swimlet_judge::Decision;
 
 /// A handle through which the rest of the process uses the Kubernetes client tasks. Cheap to clone.
 #[derive(Clone)]
@@ -169,6 +170,12 @@ impl KubeClientHandle {
         self.election.holder.borrow().clone()
     }
 
+    /// Returns a channel with each new [holder](Self::holder).
+    #[must_use]
+    pub fn holders(&self) -> watch::Receiver<Option<Arc<str>>> {
+        self.election.holder.subscribe()
+    }
+
     /// Returns the election's latest failed request; `None` if a candidate has written the Lease since.
     #[must_use]
     pub fn election_error(&self) -> Option<String> {
@@ -190,13 +197,6 @@ impl KubeClientHandle {
         self.store.policy(node)
     }
 
-    /// Returns the Nodes whose policy changed since the last call on any handle. A Node may appear
-    /// here before its first [`Input::Node`], so read its policy after that input too.
-    #[must_use]
-    pub fn take_policy_changes(&self) -> Vec<NodeRef> {
-        self.store.take_policy_changes()
-    }
-
     /// Returns the node counts of every `NodeLivenessPolicy`, sorted by name.
     #[must_use]
     pub fn pools(&self) -> Arc<[PoolSummary]> {
@@ -215,7 +215,7 @@ impl KubeClientHandle {
         self.store.default_mode()
     }
 
-    /// Returns whether [the ConfigMap](crate::KubeClient::follow_mode) has turned enforce mode off.
+    /// Returns whether [the ConfigMap](crate::KubeClientConfig::mode_config_map) has turned enforce mode off.
     #[must_use]
     pub fn is_mode_lowered(&self) -> bool {
         self.store.is_mode_lowered()
@@ -231,6 +231,12 @@ impl KubeClientHandle {
     #[must_use]
     pub fn boot_id(&self, node: &NodeRef) -> Option<String> {
         self.store.boot_id(node)
+    }
+
+    /// Returns whether the Node is unschedulable, as during and after a drain.
+    #[must_use]
+    pub fn is_cordoned(&self, node: &NodeRef) -> bool {
+        self.store.is_cordoned(node)
     }
 
     /// Returns whether the Node has a control-plane label.
@@ -278,15 +284,15 @@ impl KubeClientHandle {
         lock(&self.regime.observer).declare_external();
     }
 
+    /// Records which nodes' agents answer. Only their Leases can start the proof checks.
+    pub fn set_answering_agents(&self, nodes: &BTreeSet<NodeName>) {
+        lock(&self.regime.observer).set_answering_agents(|node| nodes.contains(node));
+    }
+
     /// Returns that declaration, and what the controller managers' metrics say.
     #[must_use]
     pub fn liveness_source(&self) -> SourceReport {
         lock(&self.regime.observer).source_report()
-    }
-
-    /// Like [`regime::Observer::set_answering_agents`].
-    pub fn set_answering_agents(&self, answers: impl Fn(&NodeName) -> bool) {
-        lock(&self.regime.observer).set_answering_agents(answers);
     }
 }
 
@@ -303,16 +309,14 @@ impl KubeClientHandle {
         queued.map_err(|node| Box::new(Input::RequestFailed(node)))
     }
 
-    /// Returns whether heartbeat requests wait for earlier ones to end.
-    #[must_use]
-    pub fn has_request_backlog(&self) -> bool {
-        !self.requests.is_empty()
-    }
-
-    /// Returns the routes of heartbeat requests, and the sender of those through Nodes.
-    #[must_use]
-    pub const fn router(&self) -> &Router {
-        &self.router
+    /// Sends a heartbeat request through a Node. Its end arrives as an [`Input::NodeRequestEnded`].
+    ///
+    /// # Errors
+    /// If too many are under way; the error is the input to pass to the judge.
+    pub fn request_through_node(&self, node: NodeRef) -> Result<(), Box<Input>> {
+        let is_stored = false;
+        (self.router.send(node))
+            .map_err(|node| Box::new(Input::NodeRequestEnded { node, is_stored }))
     }
 
     /// Returns the counters of the agent pod watch and the heartbeat request queue.
@@ -324,45 +328,18 @@ impl KubeClientHandle {
 
 /// Marking Nodes, pods and endpoints, and recording Events.
 impl KubeClientHandle {
-    /// Like [`Self::submit`], for a decision that counts as made under the Node's current policy.
-    ///
-    /// # Errors
-    /// As for [`Self::submit`].
-    #[deprecated(note = "use `submit` with `Submission::of`, which keeps the decision's policy")]
-    pub fn decide(&self, decision: Decision) -> Result<(), Box<Input>> {
-        let policy = self.policy(&decision.node);
-        self.submit(Submission::new(decision, policy))
-    }
-
-    /// Like [`Self::submit`], for a decision that was made under `policy`.
-    ///
-    /// # Errors
-    /// As for [`Self::submit`].
-    #[deprecated(note = "use `submit` with `Submission::of` or `Submission::new`")]
-    pub fn decide_with_policy(
-        &self,
-        decision: Decision,
-        policy: Option<Policy>,
-    ) -> Result<(), Box<Input>> {
-        self.submit(Submission::new(decision, policy))
-    }
-
     /// Submits a decision to the writer; the newest per Node wins. A decision that does not mark
     /// the node withdraws an older one at once, even during its attempt, unless the patch was
-    /// already sent. An `Alive` verdict also stops the marking of the Node's pods.
+    /// already sent.
     ///
-    /// If the Node's policy is not the submission's when its patch is due, the outcome is
+    /// If the Node's policy is not the decision's when its patch is due, the outcome is
     /// [`WriteOutcome::Superseded`].
     ///
     /// # Errors
     /// If the queue already holds the maximum number of Nodes; the error is the input to pass to
     /// the judge.
-    pub fn submit(&self, submission: Submission) -> Result<(), Box<Input>> {
-        let node = submission.decision.node.clone();
-        let verdict = submission.decision.verdict;
-        let queued = self.decisions.put(submission);
-        // After the withdrawal, so that an attempt in progress cannot start the marking again.
-        self.pod_marks.verdict_reached(&node, verdict);
+    pub fn submit(&self, decision: Decision) -> Result<(), Box<Input>> {
+        let queued = self.decisions.put(decision);
         queued.map_err(|decision| {
             Box::new(Input::Written {
                 node: decision.node,
@@ -372,44 +349,31 @@ impl KubeClientHandle {
         })
     }
 
-    /// Calls `is_unreachable` for each Node that another writer set to `Ready=Unknown` and that may
-    /// have Ready pods. Its pods are marked only while the latest answer is `true`, so call this
-    /// regularly.
-    pub fn confirm_unreachable(&self, is_unreachable: impl FnMut(&NodeRef) -> bool) {
-        let mut nodes = self.pod_marks.lock().awaiting_verdict();
-        nodes.retain(is_unreachable);
-        (self.pod_marks).update(|marks, now| marks.confirm_unreachable(now, &nodes));
+    /// Passes the judge's order for a node's pods to the pod marker. It takes effect before the next patch.
+    pub fn order_pods(&self, node: &NodeRef, order: PodOrder) {
+        (self.pod_marks).update(|marks, now| marks.set_order(now, node, order));
     }
 
-    /// Calls `is_current` for each Node with a decision to mark only its pods. A `false` ends the
-    /// marking, and it stops 3 s after the last `true`, so call this regularly.
-    pub fn confirm_pod_marks(&self, mut is_current: impl FnMut(&NodeRef) -> bool) {
-        // The callback runs without the lock.
-        let nodes = self.pod_marks.lock().decisions();
-        for node in nodes {
-            let is_current = is_current(&node);
-            (self.pod_marks).update(|marks, now| marks.confirm_decision(now, &node, is_current));
-        }
+    /// Passes the nodes with an open case to the pod marker. It marks and restores replicas only within 3 s
+    /// of the latest call.
+    pub fn set_open_cases(&self, nodes: BTreeSet<NodeName>) {
+        (self.pod_marks).update(|marks, now| marks.set_open_cases(now, nodes));
     }
 
-    /// Returns the Nodes that need [`Self::observe`] every
-    /// [`OBSERVE_EVERY`](crate::writes::pods::OBSERVE_EVERY), because their host may return.
+    /// Returns the namespace and name of each replica that this leader has marked on the node. It is empty
+    /// while more are being marked.
     #[must_use]
-    pub fn absent_nodes(&self) -> Vec<NodeRef> {
-        let now = self.pod_marks.clock.now();
-        self.pod_marks.lock().absent_nodes(now)
+    pub fn marked_replicas(&self, node: &NodeRef) -> BTreeSet<(String, String)> {
+        let marks = self.pod_marks.lock();
+        let pods = marks.marked_replicas(node).iter();
+        pods.map(|pod| (pod.namespace.clone(), pod.name.clone()))
+            .collect()
     }
 
-    /// Passes nodes' signs of life to the pod marker, which restores pods only if it gets them. Also call
-    /// it just before you submit a decision to mark a node.
-    pub fn observe(&self, nodes: &[NodeRef], signs_of: impl Fn(&NodeRef) -> SignsOfLife) {
-        // The callback runs without the lock.
-        let observed = Vec::from_iter(nodes.iter().map(|node| (node, signs_of(node))));
-        self.pod_marks.update(|marks, now| {
-            for (node, signs) in observed {
-                marks.observe(now, node, signs);
-            }
-        });
+    /// Returns the marks and restores of pods since the last call, oldest first.
+    #[must_use]
+    pub fn take_pod_changes(&self) -> Vec<PodsChanged> {
+        self.pod_marks.changes.take()
     }
 
     /// Returns the failed Nodes whose pods are still Ready; `None` unless this aggregator leads,
@@ -417,7 +381,7 @@ impl KubeClientHandle {
     #[must_use]
     pub fn pods_pending(&self) -> Option<Vec<NodeRef>> {
         let leads = self.leadership().leads();
-        leads.then(|| self.pod_marks.lock().pending(self.pod_marks.clock.now()))
+        leads.then(|| self.pod_marks.lock().pending())
     }
 
     /// Returns the failed nodes that this aggregator could not mark, each with its latest fault,
@@ -428,12 +392,6 @@ impl KubeClientHandle {
             return Vec::new();
         }
         self.decisions.failures().list()
-    }
-
-    /// Returns the selectors of the pods that wait for their Node.
-    #[must_use]
-    pub fn pod_selectors(&self) -> PodSelectors {
-        lock(&self.pod_marks.selectors).clone()
     }
 
     /// Returns how many endpoints this aggregator has marked.

@@ -10,26 +10,20 @@ use std::time::Duration;
 
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::api::Api;
-use swimlet_verdict::{Input, LeaseRead, NodeRef};
+use swimlet_client::LEASE_READS_MAX;
+use swimlet_judge::{Input, LeaseRead, NodeRef};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::connection::fault::{self, Fault};
-pub use crate::limits::READS_AT_ONCE;
-pub use crate::objects::lease::NODE_LEASE_NAMESPACE;
+pub(crate) use crate::objects::lease::NODE_LEASE_NAMESPACE;
 use crate::objects::lease::{is_in_use, renewed};
 use crate::tasks::context::Context;
 use crate::watches::regime::RegimeReport;
+pub(crate) use swimlet_client::READS_AT_ONCE;
 
-/// The maximum number of pending Lease reads. Another one fails at once with [`LeaseRead::Failed`],
-/// at no cost to the API server, and the judge retries a second later. The judge's own limit is no
-/// larger, so this should not happen.
-///
-/// With many cases the judge evaluates every 50 ms and fills the limit each time, so 64 allow 1,280
-/// reads per second. If a third of 5,000 Nodes fail at once, their Leases are read in 1.3 s.
-pub const LEASE_READS_MAX: usize = 64;
-const _: () = assert!(swimlet_verdict::constants::LEASE_READS_MAX <= LEASE_READS_MAX);
+const _: () = assert!(swimlet_judge::LEASE_READS_MAX <= LEASE_READS_MAX);
 /// The timeout for a read, including its time in the queue. A failed read is no evidence about the
 /// node.
 const TIMEOUT: Duration = Duration::from_secs(3);

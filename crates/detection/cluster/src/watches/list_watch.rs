@@ -16,6 +16,7 @@ use kube::api::{ListParams, WatchEvent, WatchParams};
 use kube::core::{Request, Status};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
+use swimlet_client::{RECONNECT_DELAYS, STALE_AFTER};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::connection::fault::{self, Fault};
@@ -24,8 +25,6 @@ use swimlet_protocol::Backoff;
 /// How long the server is asked to keep a watch open. Its cache sends a bookmark once a minute
 /// and 2 s before this timeout (`cacher.go`), so every watch delivers something.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(30);
-/// The silence after which the Node cache is stale: the watch timeout plus 5 s to reopen it.
-pub const STALE_AFTER: Duration = Duration::from_secs(35);
 /// Objects per page: about 5 MB of JSON for pods, or for Nodes with many images.
 const PAGE_SIZE: u32 = 500;
 /// The timeout for one page.
@@ -37,9 +36,6 @@ const SHORT_WATCH: Duration = Duration::from_secs(1);
 /// The longest Retry-After that is honoured, before jitter. It is shorter than [`STALE_AFTER`], and
 /// one request in 20 s overloads no server. Errors inside a watch bypass the client's own limit.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(20);
-/// The first and the longest delay after a request that got no response. They are short,
-/// because no node is marked until the Node watch is back.
-pub const RECONNECT_DELAYS: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(2)];
 /// The delay before the new list that follows an undecodable event.
 const UNDECODABLE_DELAY: Duration = Duration::from_secs(10);
 
@@ -169,7 +165,9 @@ impl Collection {
             ..ListParams::default().limit(size)
         };
         let request = self.requests.list(&params);
-        let request = request.map_err(kube::Error::BuildRequest)?;
+        let request = request
+            .map_err(kube::Error::BuildRequest)
+            .map_err(fault::fault_of)?;
         fault::timed(limit, self.client.request(request)).await
     }
 
@@ -182,7 +180,9 @@ impl Collection {
             ..WatchParams::default().timeout(seconds)
         };
         let request = self.requests.watch(&params, version);
-        let request = request.map_err(kube::Error::BuildRequest)?;
+        let request = request
+            .map_err(kube::Error::BuildRequest)
+            .map_err(fault::fault_of)?;
         let body = fault::timed(OPEN_TIMEOUT, self.client.request_stream(request)).await?;
         Ok(Watch {
             lines: body.lines().boxed(),
@@ -345,7 +345,9 @@ impl ListWatch {
                 self.version = bookmark.metadata.resource_version;
                 Event::Alive
             }
-            WatchEvent::Error(status) => return Some(self.watch_failed(Fault::from(*status))),
+            WatchEvent::Error(status) => {
+                return Some(self.watch_failed(fault::fault_of_status(*status)));
+            }
         };
         watch.is_empty = false;
         self.state = State::Watch(watch);

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Api;
-use swimlet_verdict::{Mode, Policy};
+use swimlet_judge::{Mode, Policy};
 
 use crate::connection::fault::{self, Fault};
 use crate::tasks::context::Context;

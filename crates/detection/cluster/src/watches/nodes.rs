@@ -7,24 +7,21 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use jiff::Timestamp;
+use swimlet_judge::{Input, NodeRef, NodeUid, WatchHealth};
 use swimlet_protocol::NodeName;
-use swimlet_verdict::{Input, NodeRef, NodeUid, WatchHealth};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-#[doc(hidden)]
-#[allow(deprecated, reason = "former names")]
-pub use crate::aliases::{Fate, FateTeller};
 use crate::connection::fault::Fault;
-pub use crate::limits::NODES_MAX;
 use crate::objects::node::{NodeError, NodeView};
 use crate::tasks::clock::sleep_until;
 use crate::tasks::context::{Closed, Context};
 use crate::watches::list_watch::{Collection, Event, Failure, ListWatch};
-pub use crate::watches::list_watch::{RECONNECT_DELAYS, STALE_AFTER};
 use crate::watches::policy_watch::SharedPolicies;
 use crate::watches::store::Full;
 pub use crate::watches::store::Presence;
+pub(crate) use swimlet_client::NODES_MAX;
+use swimlet_client::STALE_AFTER;
 
 /// The longest sleep before the wall clock is read again, since it may be set meanwhile.
 const WALL_CLOCK_POLL: Duration = Duration::from_secs(60);

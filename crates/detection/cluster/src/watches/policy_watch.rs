@@ -5,7 +5,7 @@
 mod status;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -14,7 +14,7 @@ use kube::{Resource, ResourceExt};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use swimlet_policy::NodeLivenessPolicy;
-use swimlet_protocol::{Backoff, lock};
+use swimlet_protocol::Backoff;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 
@@ -24,8 +24,8 @@ use crate::objects::pools::{self, PolicyDefaults, PoolSummary, Pools, Summaries}
 use crate::tasks::context::Context;
 use crate::watches::list_watch::{Collection, Event, Failure, ListWatch, Watched};
 use crate::watches::store::NodeStore;
-use crate::writes::pods::machine::Outage;
 use crate::writes::pods::shared::SharedMarks;
+use swimlet_client::Outage;
 
 /// The longest delay between attempts while the CRD or the permission is missing.
 const UNAVAILABLE_RETRY_MAX: Duration = Duration::from_secs(30);
@@ -58,11 +58,9 @@ struct Known {
     missing_since: Option<Instant>,
 }
 
-/// The watch's settings and results.
+/// The watch's results.
 #[derive(Default)]
 pub(crate) struct SharedPolicies {
-    /// Set before the tasks run. Without them, policies are off.
-    pub(crate) defaults: Mutex<Option<PolicyDefaults>>,
     nodes_listed: Notify,
     pub(crate) pools: watch::Sender<Summaries>,
 }
@@ -73,9 +71,9 @@ pub(crate) async fn run(
     shared: Arc<SharedPolicies>,
     marks: Arc<SharedMarks>,
 ) {
-    let Some(defaults) = *lock(&shared.defaults) else {
-        shared.pools.send_replace(Some(Arc::default()));
-        return std::future::pending().await;
+    let defaults = PolicyDefaults {
+        profile: context.config.profile,
+        node_mark_delay: context.config.node_mark_delay,
     };
     // One ClusterRole grants both lists. From here on, a 403 cannot mean that it is not bound yet.
     shared.nodes_listed.notified().await;

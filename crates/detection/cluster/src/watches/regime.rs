@@ -1,25 +1,30 @@
 //! Makes the API calls of regime detection, and publishes the result.
 
+mod controller;
+mod gauge;
+
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, GetParams, ListParams};
+use swimlet_judge::{ApiHealth, Input, NodeRef, RegimeSeen};
 use swimlet_protocol::{Moment, lock};
-use swimlet_verdict::{ApiHealth, Input, NodeRef, RegimeSeen};
 use tokio::sync::watch;
 
-use super::controller::{Controller, Detection};
-use super::gauge;
-use super::kubelet::Look;
-use super::observer::{Action, Observer};
-use super::report::RegimeReport;
+use self::controller::detection_of;
+pub use self::controller::{controller_of, controller_of_arguments};
 use crate::connection::fault::{self, Fault};
 use crate::objects::lease::{NODE_LEASE_NAMESPACE, lease_duration};
 use crate::tasks::clock::Clock;
 use crate::tasks::context::{Closed, Context};
 use crate::watches::store::Change;
+pub use swimlet_client::{
+    Controller, ECHO_OVERDUE_AFTER, FLAGS_ARE_CURRENT, LivenessSource as Source,
+    REPORT_OVERDUE_AFTER, RegimeReport, SourceReport, tolerates,
+};
+use swimlet_client::{Look, Observer, RegimeAction};
 
 /// The timeout for one read.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -69,6 +74,7 @@ struct Flags {
 struct Sent {
     regime: RegimeSeen,
     leases_suffice: bool,
+    grace: Option<Duration>,
 }
 
 /// Subscribes an observer to the Node store. Returns it with its report, and the task that samples
@@ -106,6 +112,7 @@ impl RegimeTask {
         let mut sent = Sent {
             regime: RegimeSeen::default(),
             leases_suffice: true,
+            grace: None,
         };
         loop {
             if self.clock.now() >= flags.due {
@@ -113,7 +120,7 @@ impl RegimeTask {
             }
             let next = lock(&self.observer).poll(self.clock.now());
             match next {
-                Action::Look(node) => {
+                RegimeAction::Look(node) => {
                     // A slightly stale Lease is good enough, and the watch cache spares etcd.
                     let cached = GetParams::any();
                     let read = leases.get_with(node.name.as_str(), &cached);
@@ -125,7 +132,7 @@ impl RegimeTask {
                     };
                     lock(&self.observer).looked(self.clock.now(), &node, look);
                 }
-                Action::Sleep(until) => {
+                RegimeAction::Sleep(until) => {
                     if self.publish(&mut sent).await.is_err() {
                         return;
                     }
@@ -142,9 +149,7 @@ impl RegimeTask {
         let seen = report.seen();
         if seen != sent.regime {
             tracing::info!(
-                regime = seen
-                    .regime
-                    .map_or("unknown", swimlet_verdict::Regime::as_str),
+                regime = seen.regime.map_or("unknown", swimlet_judge::Regime::as_str),
                 unsafe_leases = seen.unsafe_leases,
                 "{}",
                 report.because,
@@ -161,6 +166,13 @@ impl RegimeTask {
             }
             sent.leases_suffice = suffice;
             self.context.send(Input::LeasesSuffice(suffice)).await?;
+        }
+        let grace = report
+            .rule
+            .grace_s
+            .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+        if std::mem::replace(&mut sent.grace, grace) != grace {
+            self.context.send(Input::InTreeGrace(grace)).await?;
         }
         self.report.send_if_modified(|shown| {
             let new = **shown != report;
@@ -185,8 +197,8 @@ impl RegimeTask {
         let before = flags.current;
         match fault::timed(TIMEOUT, pods.list(&params)).await {
             Ok(pods) => {
-                let read = Controller::of(&pods.items);
-                if let Some(detection) = Detection::of(&pods.items) {
+                let read = controller_of(&pods.items);
+                if let Some(detection) = detection_of(&pods.items) {
                     lock(&self.observer).set_flags(now, detection);
                 }
                 if pods.items.is_empty() && flags.were_missing {
@@ -209,9 +221,7 @@ impl RegimeTask {
         lock(&self.observer).controller(flags.current);
         if flags.current != before || now >= flags.metrics_due {
             let read = gauge::read(&self.context.clients.controllers).await;
-            let mut observer = lock(&self.observer);
-            observer.gauges.record(read);
-            let is_incomplete = observer.gauges.is_incomplete();
+            let is_incomplete = lock(&self.observer).record_gauges(read);
             flags.metrics_due = now
                 + if is_incomplete {
                     METRICS_RETRY

@@ -15,16 +15,16 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
 use jiff::Timestamp;
+use swimlet_judge::{NodeRef, NodeSeen, NodeUid, Policy};
 use swimlet_protocol::{NodeName, lock};
-use swimlet_verdict::{NodeRef, NodeSeen, NodeUid, Policy};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use self::labels::{InternedLabels, Interner};
 use crate::Mode;
-use crate::limits::NODES_MAX;
 use crate::objects::hold::Hold;
 use crate::objects::node::NodeView;
 use crate::objects::policy::{Labels, PolicyResolver};
+use swimlet_client::NODES_MAX;
 
 /// What the watch knows about the existence of the Node with a given UID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +62,8 @@ pub(crate) struct NodeStore {
     state: Mutex<State>,
     subscribers: Mutex<Vec<Subscriber>>,
     ever_enforced: watch::Sender<bool>,
+    /// Signals that [`Self::take_policy_changes`] has news.
+    pub(crate) policy_changed: Notify,
     /// Whether the API server's revision is lower than one that the Node watch saw earlier.
     pub(crate) is_rolled_back: Arc<AtomicBool>,
 }
@@ -83,6 +85,7 @@ struct Entry {
     /// `lastHeartbeatTime` of the Ready condition, in µs by the node's clock.
     heartbeat: Option<i64>,
     boot_id: Box<str>,
+    is_cordoned: bool,
     /// Whether its status has a heartbeat request.
     has_request: bool,
     kubelet_minor: u8,
@@ -110,6 +113,7 @@ impl NodeStore {
             state: Mutex::default(),
             subscribers: Mutex::default(),
             ever_enforced: watch::Sender::new(initial_mode == Mode::Enforce),
+            policy_changed: Notify::new(),
             is_rolled_back: Arc::default(),
         }
     }
@@ -138,6 +142,7 @@ impl NodeStore {
         let ready = seen.ready.as_ref();
         entry.heartbeat = ready.and_then(|ready| ready.heartbeat);
         entry.boot_id = view.boot_id();
+        entry.is_cordoned = view.spec.unschedulable;
         entry.has_request = view.has_request();
         entry.kubelet_minor = view.kubelet_minor();
         entry.set_hold(seen, view);
@@ -145,6 +150,7 @@ impl NodeStore {
         entry.addresses = view.listed_addresses().into_iter().collect();
         if self.set_policy(entry, policy) {
             state.policy_changes.insert(name.clone());
+            self.policy_changed.notify_one();
         }
         drop(guard);
         self.publish(Change::Applied { seen, view });
@@ -191,6 +197,10 @@ impl NodeStore {
 
     pub(crate) fn boot_id(&self, node: &NodeRef) -> Option<String> {
         Some(lock(&self.state).get(node)?.boot_id.to_string())
+    }
+
+    pub(crate) fn is_cordoned(&self, node: &NodeRef) -> bool {
+        (lock(&self.state).get(node)).is_some_and(|entry| entry.is_cordoned)
     }
 
     pub(crate) fn has_request(&self, name: &NodeName) -> bool {
@@ -271,6 +281,7 @@ impl NodeStore {
                 let policy = policy.or_else(|| state.fallback.clone());
                 if self.set_policy(entry, policy) {
                     state.policy_changes.insert(name);
+                    self.policy_changed.notify_one();
                 }
             }
         }
@@ -357,6 +368,7 @@ impl Entry {
             uid,
             heartbeat: None,
             boot_id: Box::default(),
+            is_cordoned: false,
             has_request: false,
             kubelet_minor: u8::MAX,
             labels: InternedLabels::default(),

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use swimlet_protocol::ClusterId;
 
 use super::events::EventSink;
-use super::pods::machine::{Now, PodMarks};
 use super::pods::shared::SharedMarks;
 use crate::election::authority::Authority;
 use crate::watches::store::NodeStore;
+use swimlet_client::{PodMarks, PodsNow};
 
 /// The context of a write attempt, or of a pass over pods or endpoints.
 pub(crate) struct MarkContext {
@@ -22,9 +22,9 @@ pub(crate) struct MarkContext {
 
 impl MarkContext {
     /// Queries the pod marker's state machine with the current time and permissions.
-    pub(super) fn query_pod_marks<T>(&self, query: impl FnOnce(&mut PodMarks, Now) -> T) -> T {
+    pub(super) fn query_pod_marks<T>(&self, query: impl FnOnce(&mut PodMarks, PodsNow) -> T) -> T {
         let mut marks = self.pod_marks.lock();
-        let now = Now {
+        let now = PodsNow {
             moment: self.pod_marks.clock.now(),
             may_act: self.authority.may_act(),
             mode_of: &|node| self.store.mode(node),

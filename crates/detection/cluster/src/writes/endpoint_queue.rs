@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicU64;
 use tokio::sync::broadcast;
 
 use crate::watches::store::NodeStore;
-use crate::writes::pods::machine::Outage;
+use swimlet_client::Outage;
 
 /// The finished pod passes that can wait during one endpoint pass. That is several for each node of
 /// the largest control plane. The controller handles those that overflow.

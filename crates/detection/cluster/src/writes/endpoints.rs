@@ -18,8 +18,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swimlet_judge::NodeUid;
 use swimlet_protocol::Backoff;
-use swimlet_verdict::NodeUid;
 use tokio::sync::broadcast;
 use tokio::time::Instant;
 
@@ -29,7 +29,7 @@ use crate::connection::client::RETRY_AFTER_MAX;
 use crate::connection::fault::Fault;
 use crate::tasks::clock::sleep_until;
 use crate::writes::context::MarkContext;
-use crate::writes::pods::machine::Outage;
+use swimlet_client::Outage;
 
 /// How long a running controller has to do the work itself. It needs about 0.1 s.
 const CONTROLLER_GRACE: Duration = Duration::from_millis(500);

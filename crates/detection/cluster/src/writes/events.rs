@@ -17,8 +17,8 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::api::events::v1::Event;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use kube::api::{Api, PostParams};
+use swimlet_judge::NodeRef;
 use swimlet_protocol::RateLimiter;
-use swimlet_verdict::NodeRef;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
@@ -144,7 +144,7 @@ impl EventContent {
             kind: "Warning",
             reason: "NodeMarkDelayed",
             action: "MarkPodsNotReady",
-            note: format!("Marking the node's pods NotReady: {message}"),
+            note: format!("Marking the node's replicas NotReady: {message}"),
             dedup_key: message.to_owned(),
             sends_max: 1,
         }
@@ -158,10 +158,23 @@ impl EventContent {
             action: "Observe",
             note: format!(
                 "Observe mode: nothing was changed. In enforce mode swimlet would have marked the \
-                 node's pods NotReady: {message}"
+                 node's replicas NotReady: {message}"
             ),
             dedup_key: message.to_owned(),
             sends_max: 1,
+        }
+    }
+
+    /// A node's replicas were restored.
+    pub(crate) fn restored(pods: usize) -> Self {
+        Self {
+            kind: "Normal",
+            reason: "ReplicasRestored",
+            action: "MarkPodsReady",
+            note: format!("The node is back, so swimlet set {pods} of its replicas Ready again"),
+            dedup_key: String::new(),
+            // Flap damping limits how often a node's replicas are marked.
+            sends_max: u32::MAX,
         }
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use kube::api::{Api, Patch, PatchParams};
 use serde_json::{Value, json};
-use swimlet_verdict::NodeRef;
+use swimlet_judge::NodeRef;
 
 use crate::FIELD_MANAGER;
 use crate::connection::fault::{self, Fault};

@@ -9,19 +9,18 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
+use swimlet_judge::{NodeRef, NodeUid, ReadyStatus};
 use swimlet_protocol::{NodeName, Zone, lock};
-use swimlet_verdict::{NodeRef, NodeUid, ReadyStatus};
 
 use crate::tasks::context::Context;
 use crate::watches::store::Change;
 use crate::writes::events::EventSink;
 
 /// The type of the Node condition.
-pub const CONDITION: &str = "PodNetworkUnhealthy";
+pub(crate) const CONDITION: &str = "PodNetworkUnhealthy";
 
 /// A node that has a probe pod, or whose condition is True.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RosterEntry {
     /// The Node's UID.
     pub uid: NodeUid,

@@ -5,14 +5,14 @@
 //! swimlet has marked a Node, that pass finds nothing to change and marks no pods. This module
 //! therefore does what `MarkPodsNotReady` does: it sets every pod's Ready condition that is not
 //! False to False with a transition time, keeps the reason and message, and records a Warning
-//! `NodeNotReady`. After a brief outage, the leader restores the conditions that it changed itself.
+//! `NodeNotReady`. After a brief outage, the leader restores the replicas that it marked itself.
 //! The kubelet restores all others.
 //!
 //! The controller also marks no pods when it turns `Ready=False` into Unknown. So this module marks
 //! pods under any writer's Unknown, if the judge finds the node unreachable.
 //!
-//! While the mark of a Node is delayed, pods that [wait](PodSelectors::waits) are left for the pass
-//! that follows it.
+//! While the mark of a Node is delayed, only its [`replicas`] are marked. The other pods are left for the
+//! pass that follows it.
 //!
 //! A leader that may not write, because of a pause, a hold or observe mode, only lists the pods and
 //! reports the Node as pending. An operator can then finish it through [`manual`].
@@ -20,40 +20,34 @@
 //! In the external regime that controller also marks these pods. This module does not wait for it:
 //! both writes have the same effect, and a conflict only causes another read.
 //!
-//! `machine.rs` decides. `mark.rs` makes the calls of one pass, and `restore.rs` those of one restore.
+//! [`swimlet_client::PodMarks`] schedules what the judge orders. `mark.rs` makes the calls of one pass, and `restore.rs` those of one restore.
 
-#[cfg(feature = "test-hooks")]
-pub mod machine;
-#[cfg(not(feature = "test-hooks"))]
-pub(crate) mod machine;
-pub mod manual;
+pub(crate) mod changes;
+pub(crate) mod manual;
 pub(crate) mod mark;
+pub(crate) mod replicas;
 mod restore;
 pub(crate) mod shared;
 pub(crate) mod waiting;
+mod workloads;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
-use swimlet_verdict::ApiHealth;
-pub use swimlet_verdict::WAITING_POD_DELAY;
+use swimlet_judge::ApiHealth;
+pub use swimlet_judge::{SPARED_FOR, WAITING_POD_DELAY};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-pub use self::machine::{OBSERVE_EVERY, SPARED_FOR};
-use self::machine::{Outage, PassEnd};
 use self::mark::Pass;
 use crate::connection::fault::Fault;
-pub use crate::limits::{NODES_AT_ONCE, PODS_AT_ONCE};
 pub use crate::objects::node::WAIT_FOR_NODE_ANNOTATION;
-pub use crate::objects::pod_selectors::{PodSelectors, SelectorError, waits_for_node};
+pub use crate::objects::pod_selectors::{PodSelectors, waits_for_node};
 use crate::tasks::clock::sleep_until;
 use crate::writes::context::MarkContext;
-
-/// The former delay before pods were marked in the external regime.
-#[deprecated(note = "pods are marked at once in every regime")]
-pub const BACKSTOP_AFTER: Duration = Duration::from_secs(10);
+pub use swimlet_client::NODES_AT_ONCE;
+pub(crate) use swimlet_client::PODS_AT_ONCE;
+use swimlet_client::{Outage, PassEnd};
 
 /// Counters of the pod marker.
 #[derive(Debug, Default)]
@@ -65,6 +59,8 @@ pub struct PodStats {
     pub overtaken: AtomicU64,
     /// Pods marked.
     pub marked: AtomicU64,
+    /// Pods restored.
+    pub restored: AtomicU64,
     /// Pods that needed no change.
     pub unmarked: AtomicU64,
     /// Patches refused because the pod had changed.
@@ -94,13 +90,17 @@ pub(crate) async fn run(
                 marks.set_api_health(now.moment, health);
             }
             let passes = marks.due(now, leads, nodes);
-            (passes, marks.restores_due(now, leads, nodes))
+            (passes, marks.restores_due(now, nodes))
         });
         for outage in due {
             passes.spawn(run_pass(Arc::clone(&context), Arc::clone(&stats), outage));
         }
         for restore in restores {
-            passes.spawn(restore::run(Arc::clone(&context), restore));
+            passes.spawn(restore::run(
+                Arc::clone(&context),
+                Arc::clone(&stats),
+                restore,
+            ));
         }
         tokio::select! {
             () = context.pod_marks.changed.notified() => {}
@@ -120,6 +120,8 @@ pub(crate) async fn run(
 
 /// Runs one pass, and reports its end to the machine, the endpoint marker, the counters and the log.
 async fn run_pass(context: Arc<MarkContext>, stats: Arc<PodStats>, outage: Outage) {
+    let is_recheck = || context.pod_marks.lock().is_recheck(&outage);
+    let stats = if is_recheck() { Arc::default() } else { stats };
     let result = Pass::of_aggregator(&context, &outage, &stats).run().await;
     let failed = |fault: Fault| PassEnd::Failed(fault.retry_after());
     let end = result.clone().unwrap_or_else(failed);
@@ -131,7 +133,7 @@ async fn run_pass(context: Arc<MarkContext>, stats: Arc<PodStats>, outage: Outag
         PassEnd::Failed(_) => &stats.failed,
     };
     // One pod that cannot be marked must not keep the others in their Services.
-    if end != PassEnd::Interrupted {
+    if end != PassEnd::Interrupted && !is_recheck() {
         let queue = &context.pod_marks.endpoints;
         queue.after_pod_pass(&context.store, &outage);
     }

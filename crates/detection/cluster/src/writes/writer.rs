@@ -9,66 +9,26 @@
 //! before the patch, the policy is resolved again from the live Node's labels. If it differs, the
 //! decision is returned. The patch's resourceVersion precondition covers a later change of labels.
 //!
-//! The rules do no I/O: [`schedule`] decides what to write and when, [`machine`] runs one attempt,
-//! and [`overtaken`] checks a decision against a live read of its Node.
+//! The rules are in [`swimlet_client`]. This module makes their calls.
 
 mod attempt;
-pub(crate) mod deadlines;
 mod failures;
-pub mod machine;
 mod queue;
-pub mod schedule;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 
-use swimlet_verdict::{Decision, Input, WriteOutcome};
+use swimlet_judge::{Decision, Input, WriteOutcome};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use self::attempt::attempt;
-pub use self::deadlines::CALL_TIMEOUT;
-use self::deadlines::Deadlines;
 pub(crate) use self::queue::Queue;
-use self::schedule::{Ended, LOOK_EVERY};
 use crate::connection::fault::Fault;
 use crate::tasks::clock::sleep_until;
 use crate::tasks::context::Context;
 use crate::writes::context::MarkContext;
-pub use crate::writes::staleness::{overtaken, renewed};
-
-/// The counters of the condition writer.
-#[derive(Debug, Default)]
-pub struct WriterStats {
-    /// Decisions submitted.
-    pub decisions: AtomicU64,
-    /// Decisions replaced by a newer one while they were queued.
-    pub replaced: AtomicU64,
-    /// Decisions refused because the queue already held the maximum number of Nodes.
-    pub overflow: AtomicU64,
-    /// Nodes marked.
-    pub written: AtomicU64,
-    /// Nodes that enforce mode would have marked.
-    pub would_write: AtomicU64,
-    /// Decisions passed to the pod marker, because the Node's mark is delayed.
-    pub pods_only: AtomicU64,
-    /// Decisions that `observe` would have passed to the pod marker.
-    pub would_mark_pods: AtomicU64,
-    /// Decisions returned unwritten because they had been queued too long.
-    pub aged: AtomicU64,
-    /// Decisions that a live read showed to be superseded.
-    pub superseded: AtomicU64,
-    /// Patches that the API server refused because the Node had changed.
-    pub conflicts: AtomicU64,
-    /// Decisions whose Node was deleted or re-created.
-    pub gone: AtomicU64,
-    /// Attempts that failed, or whose outcome is unknown.
-    pub failed: AtomicU64,
-    /// Decisions dropped because leadership was lost or marking was paused.
-    pub unauthorized: AtomicU64,
-    /// Decisions returned unwritten after the writer had backed off.
-    pub asked_anew: AtomicU64,
-}
+pub(crate) use swimlet_client::WriterStats;
+use swimlet_client::{Deadlines, Ended, LOOK_EVERY};
 
 /// The writer's task.
 struct Writer {

@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, Patch, PatchParams};
 use serde_json::{Value, json};
-use swimlet_cluster::heartbeats::{HEARTBEAT_TOLERATION, request_patch};
+use swimlet_cluster::{HEARTBEAT_TOLERATION, request_patch};
 use swimlet_rig::{ControlPlane, User};
 
 use crate::{merged, refusal};

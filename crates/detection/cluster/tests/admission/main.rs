@@ -451,7 +451,7 @@ async fn very_large_nodes_and_pods_can_still_be_marked() {
     let mut seen = Vec::new();
     while seen.len() < 2 {
         let node = kube.next("a Node", |input| match input {
-            swimlet_verdict::Input::Node(seen) => Some(seen),
+            swimlet_judge::Input::Node(seen) => Some(seen),
             _ => None,
         });
         seen.push(node.await);

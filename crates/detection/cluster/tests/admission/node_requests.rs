@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
-use swimlet_cluster::heartbeats::node_request_patch;
+use swimlet_cluster::node_request_patch;
 use swimlet_fixtures::control_plane::{aggregator, control_plane};
 use swimlet_rig::User;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod};
 use kube::api::{Api, DeleteParams, Patch, PatchParams};
 use serde_json::{Value, json};
-use swimlet_cluster::writes::seeds::{self, SEEDS};
+use swimlet_cluster::{SEEDS_KEY, publish_seeds};
 use swimlet_fixtures::control_plane::{clients, control_plane, make_running};
 use swimlet_fixtures::kube_client::until;
 use swimlet_rig::User;
@@ -26,13 +26,13 @@ async fn the_seeds_follow_the_aggregators_pods_and_are_restored() {
     let pods: Api<Pod> = Api::namespaced(admin.clone(), NAMESPACE);
     let maps: Api<ConfigMap> = Api::namespaced(admin, NAMESPACE);
     let (client, (found, listed)) = (clients(&cluster).await.main, watch::channel(Vec::new()));
-    let publish = seeds::publish(client, NAMESPACE.into(), NAME.into(), found, 0);
+    let publish = publish_seeds(client, NAMESPACE.into(), NAME.into(), found, 0);
     let mut tasks = JoinSet::new();
     tasks.spawn(publish);
     let published = async |expected: &str| {
         let wait = until(expected, async || {
             let data = maps.get(NAME).await.unwrap().data.unwrap_or_default();
-            data.get(SEEDS).is_some_and(|seeds| seeds == expected)
+            data.get(SEEDS_KEY).is_some_and(|seeds| seeds == expected)
         });
         timeout(Duration::from_mins(1), wait).await.expect(expected);
     };

@@ -6,8 +6,8 @@ use std::time::Duration;
 use kube::api::PostParams;
 use serde_json::json;
 use swimlet_cluster::{Clients, HeartbeatRequests, Mode};
-use swimlet_standin::{Answer, Matcher, StatusCode, Verb};
-use swimlet_verdict::{ApiHealth, Input, LeaseRead, WatchHealth, WriteOutcome};
+use swimlet_fake_api::{Answer, Matcher, StatusCode, Verb};
+use swimlet_judge::{ApiHealth, Input, LeaseRead, WatchHealth, WriteOutcome};
 
 use crate::server::Server;
 use crate::support::{

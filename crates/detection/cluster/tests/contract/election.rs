@@ -2,9 +2,9 @@
 
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::api::{Api, DeleteParams};
-use swimlet_cluster::{Mode, pause_annotation};
-use swimlet_standin::{Answer, StatusCode, Verb};
-use swimlet_verdict::{ApiHealth, Input};
+use swimlet_cluster::{Mode, pause_annotation, pause_value};
+use swimlet_fake_api::{Answer, StatusCode, Verb};
+use swimlet_judge::{ApiHealth, Input};
 
 use crate::pending_pods::pause;
 use crate::server::Server;
@@ -60,7 +60,7 @@ pub(crate) async fn one_failed_call_is_no_outage_and_two_are(server: Server) {
     kube.leads().await;
     let stats = kube.handle.stats().election.clone();
     let calls = || {
-        swimlet_standin::Matcher::any()
+        swimlet_fake_api::Matcher::any()
             .resource("leases")
             .name("swimlet-aggregator")
     };
@@ -110,6 +110,27 @@ pub(crate) async fn the_time_before_the_first_response_is_no_outage(server: Serv
         (input == Input::Api(ApiHealth::Working)).then_some(())
     })
     .await;
+}
+
+pub(crate) async fn the_leader_ends_a_pause_at_its_expiry(server: Server) {
+    let client = server.client().unwrap();
+    let mut kube = start(&server, Mode::Enforce);
+    kube.leads().await;
+    let is = |paused| move |input| (input == Input::Paused(paused)).then_some(());
+    let pause_for = async |duration| {
+        let end = jiff::Timestamp::now() + duration;
+        pause(&client, Some(&pause_value(Some(end), "why"))).await;
+        end
+    };
+    // This pause outlasts any slow request.
+    pause_for(jiff::SignedDuration::from_hours(1)).await;
+    kube.next("the pause", is(true)).await;
+    let end = pause_for(jiff::SignedDuration::from_secs(5)).await;
+    kube.next("its end", is(false)).await;
+    assert!(jiff::Timestamp::now() >= end);
+    let leases = Api::<Lease>::namespaced(client.clone(), "swimlet-system");
+    let lease = leases.get("swimlet-aggregator").await.unwrap();
+    assert_eq!(pause_annotation(&lease), None);
 }
 
 pub(crate) async fn a_pause_outlasts_the_deletion_of_the_lease(server: Server) {

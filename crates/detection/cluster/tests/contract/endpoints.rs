@@ -8,18 +8,18 @@ use kube::Client;
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 use swimlet_cluster::Mode;
+use swimlet_fake_api::{Answer, Hold, Verb};
 use swimlet_fixtures::control_plane::make_pod;
 use swimlet_fixtures::kube_client::{Running, decision, until};
-use swimlet_standin::{Answer, Hold, Verb};
-use swimlet_verdict::{Decision, NodeSeen, Verdict, WriteOutcome};
+use swimlet_judge::{Decision, NodeSeen, PodOrder, WriteOutcome};
 
 use crate::mode_switch;
 use crate::pending_pods::pause;
 use crate::raw_api::object;
 use crate::server::{Server, TEST_LABEL};
 use crate::support::{
-    annotate, dead_node, our_requests, reached, read, ready_status, request_to, set_ready,
-    set_unknown, start, value,
+    annotate, dead_node, first_step, leaves_early, our_requests, reached, read, ready_status,
+    request_to, set_ready, set_unknown, start, value,
 };
 
 const SLICES: &str = "endpointslices";
@@ -266,14 +266,10 @@ pub(crate) async fn a_pod_that_is_ready_again_keeps_its_endpoint(server: Server)
     cluster.assert_no_patch_follows(hold).await;
 }
 
-pub(crate) async fn an_alive_verdict_stops_the_marking(server: Server) {
+pub(crate) async fn a_new_order_stops_the_marking(server: Server) {
     let cluster = Cluster::of(server).await;
     let (kube, failed, hold) = cluster.mark_until_request(Verb::Get, "services").await;
-    let alive = Decision {
-        verdict: Verdict::Alive,
-        ..failed
-    };
-    kube.decide(alive);
+    kube.handle.order_pods(&failed.node, PodOrder::Leave);
     cluster.assert_no_patch_follows(hold).await;
 }
 
@@ -314,28 +310,29 @@ pub(crate) async fn a_new_leader_marks_endpoints_only_in_enforce_mode(server: Se
     let (params, marked) = (PatchParams::default(), Patch::Strategic(marked));
     pods.patch_status("web-a", &params, &marked).await.unwrap();
 
-    let observer = start(&cluster.server, Mode::Observe);
+    let mut observer = start(&cluster.server, Mode::Observe);
+    observer.last_seen("a").await;
+    observer.order("a", PodOrder::Mark);
     let stats = observer.handle.stats().pods.clone();
     until("it has listed the pods", async || value(&stats.nodes) == 1).await;
     tokio::time::sleep(QUIET).await;
     assert!(our_requests(&cluster.server, SLICES, "", Verb::List).is_empty());
     observer.stopped().await.unwrap();
 
-    let _kube = start(&cluster.server, Mode::Enforce);
+    let mut kube = start(&cluster.server, Mode::Enforce);
+    kube.last_seen("a").await;
+    kube.order("a", PodOrder::Mark);
     cluster.until_web_has_only_b().await;
 }
 
 pub(crate) async fn endpoints_do_not_wait_for_a_delayed_node_mark(server: Server) {
     let cluster = Cluster::of(server).await;
+    leaves_early(&cluster.client, "web-a").await;
     let (mut kube, seen) = cluster.leader().await;
-    let pods_only = Decision {
-        node_mark_in: Some(Duration::from_secs(35)),
-        ..decision(&seen)
-    };
-    kube.assert_outcome(&pods_only, WriteOutcome::PodsOnly)
+    kube.assert_outcome(&first_step(&seen), WriteOutcome::PodsOnly)
         .await;
     until("the endpoint is marked", async || {
-        kube.handle.confirm_pod_marks(|_| true);
+        kube.tick();
         cluster.nodes_in_use("web").await == ["b"]
     })
     .await;

@@ -5,11 +5,12 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
-use swimlet_cluster::heartbeats::{QUEUED_MAX, REQUESTS_AT_ONCE, request_patch};
-use swimlet_cluster::{Clients, HeartbeatRequests, Mode, PAUSE_ANNOTATION};
-use swimlet_standin::{Answer, Hold, StatusCode, Verb};
-use swimlet_verdict::constants::ECHO_GAP_MAX;
-use swimlet_verdict::{AgentPod, HeartbeatRequest, Input};
+use swimlet_cluster::{
+    Clients, HeartbeatRequests, Mode, PAUSE_ANNOTATION, REQUESTS_AT_ONCE, REQUESTS_QUEUED_MAX,
+    request_patch,
+};
+use swimlet_fake_api::{Answer, Hold, StatusCode, Verb};
+use swimlet_judge::{AgentPod, ECHO_GAP_MAX, HeartbeatRequest, Input};
 
 use crate::server::Server;
 use crate::support::{dead_node, our_requests, reached, request_to, value};
@@ -256,10 +257,10 @@ pub(crate) async fn stalled_requests_are_bounded_and_do_not_delay_marking(server
     let seen = kube.node("b").await;
     let stall = request_to(Verb::Patch, "pods").no_subresource();
     server.delay_all(stall, swimlet_fixtures::kube_client::PATIENCE);
-    let sent = (0..=QUEUED_MAX + REQUESTS_AT_ONCE)
+    let sent = (0..=REQUESTS_QUEUED_MAX + REQUESTS_AT_ONCE)
         .filter(|_| kube.handle.request_heartbeat(request(&pod)).is_ok())
         .count();
-    assert!(sent <= QUEUED_MAX + REQUESTS_AT_ONCE);
+    assert!(sent <= REQUESTS_QUEUED_MAX + REQUESTS_AT_ONCE);
     assert!(value(&kube.handle.heartbeat_stats().queue_overflow) > 0);
     kube.decide(decision(&seen));
     let (mut failed, mut has_outcome) = (0, false);

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use swimlet_client::LEASE_READS_MAX;
 use swimlet_cluster::Mode;
-use swimlet_cluster::watches::leases::LEASE_READS_MAX;
-use swimlet_standin::{Answer, Matcher, Verb};
-use swimlet_verdict::{Input, LeaseRead, WriteOutcome};
+use swimlet_fake_api::{Answer, Matcher, Verb};
+use swimlet_judge::{Input, LeaseRead, WriteOutcome};
 
 use crate::server::Server;
 use crate::support::{Setup, kubelet, read, request_to, set_ready, start};
@@ -44,7 +44,7 @@ pub(crate) async fn leases_are_read_live(server: Server) {
     assert_eq!(lease(&mut kube, &seen.node).await, LeaseRead::Failed);
 }
 
-pub(crate) async fn lease(kube: &mut Running, node: &swimlet_verdict::NodeRef) -> LeaseRead {
+pub(crate) async fn lease(kube: &mut Running, node: &swimlet_judge::NodeRef) -> LeaseRead {
     kube.handle.read_lease(node.clone()).unwrap();
     kube.next("the Lease", |input| match input {
         Input::Lease { read, .. } => Some(read),

@@ -3,20 +3,20 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::ServiceAccount;
-use kube::api::{Api, PostParams};
+use kube::api::{Api, Patch, PatchParams, PostParams};
 use kube::config::AuthInfo;
 use serde_json::json;
 use swimlet_cluster::{HOLD_ANNOTATION, Mode};
+use swimlet_fake_api::{Answer, Matcher, RequestRecord, StatusCode, Verb};
 use swimlet_fixtures::kube_client::{Running, config, decision, until};
-use swimlet_standin::{Answer, Matcher, RequestRecord, StatusCode, Verb};
-use swimlet_verdict::{ApiHealth, Decision, Input, Verdict, WatchHealth, WriteOutcome};
+use swimlet_judge::{ApiHealth, Input, PodOrder, Verdict, WatchHealth, WriteOutcome};
 use temp_dir::TempDir;
 use tokio::time::{Instant, sleep};
 
 use super::server::Server;
 use super::support::{
-    Setup, USER_AGENT, annotate, dead_node, pod_marker_list, reached, ready_status, request_to,
-    set_unknown, short_lease, start, value,
+    Setup, USER_AGENT, annotate, dead_node, objects, ready_status, request_to, set_unknown,
+    short_lease, start, value,
 };
 
 /// The token in the pod's volume has expired, and the kubelet replaces it late.
@@ -106,33 +106,23 @@ pub(crate) async fn a_watch_from_a_future_version_causes_a_relist(server: Server
     assert!(kube.handle.is_rolled_back());
 }
 
-/// After a partition heals, the judge finds the node alive before its kubelet reverts the mark. If
-/// the kubelet never does, the pods are marked after all.
-pub(crate) async fn an_alive_verdict_delays_the_marking_of_pods(server: Server) {
-    let Setup {
-        server,
-        client,
-        mut kube,
-        seen,
-    } = Setup::of(server, Mode::Enforce, &["web"]).await;
-    let mut hold = server.hold(pod_marker_list());
-    let unreachable = decision(&seen);
-    kube.write(&unreachable).await;
-    reached(&mut hold).await;
-    let alive = Decision {
-        verdict: Verdict::Alive,
-        ..unreachable
-    };
-    kube.decide(alive);
-    hold.release();
-    let stats = kube.handle.stats().pods.clone();
-    until("the pass is interrupted", async || {
-        value(&stats.overtaken) > 0
-    })
-    .await;
-    assert_eq!(ready_status(&client, "Pod", "web").await, "True");
-    until("the delay has ended", async || value(&stats.nodes) == 1).await;
-    assert_eq!(ready_status(&client, "Pod", "web").await, "False");
+/// The kubelet reverts the pod's mark, and dies before it reverts the Node's.
+pub(crate) async fn a_pod_that_is_ready_again_under_our_mark_is_marked_after_22_s(server: Server) {
+    let mut setup = Setup::of(server, Mode::Enforce, &["web"]).await;
+    setup.kube.write(&decision(&setup.seen)).await;
+    let (client, stats) = (&setup.client, &setup.kube.handle.stats().pods);
+    until("the pod is marked", async || value(&stats.nodes) == 1).await;
+    let reverted_at = Instant::now();
+    let ready = json!({"status": {"conditions": [{"type": "Ready", "status": "True"}]}});
+    let (pods, ready) = (
+        objects(client, "Pod", "pods", true),
+        Patch::Strategic(ready),
+    );
+    let params = PatchParams::default();
+    pods.patch_status("web", &params, &ready).await.unwrap();
+    until("it is marked again", async || value(&stats.marked) == 2).await;
+    assert!(reverted_at.elapsed() >= Duration::from_secs(22));
+    assert_eq!(ready_status(client, "Pod", "web").await, "False");
 }
 
 /// A kubelet that has recovered during the outage needs the time to revert the mark.
@@ -141,7 +131,9 @@ pub(crate) async fn an_api_outage_delays_the_pods_of_an_old_mark(server: Server)
     dead_node(&server, "a", &["web"]).await;
     annotate(&client, "a", json!({HOLD_ANNOTATION: "disk swap"})).await;
     set_unknown(&client, "a", "NodeUnreachableFromPeers").await;
-    let kube = start(&server, Mode::Enforce);
+    let mut kube = start(&server, Mode::Enforce);
+    kube.last_seen("a").await;
+    kube.order("a", PodOrder::Mark);
     let handle = &kube.handle;
     until("the pod is pending", async || {
         handle.pods_pending().is_some_and(|nodes| nodes.len() == 1)
@@ -201,7 +193,9 @@ pub(crate) async fn pods_are_marked_although_each_node_read_is_slow(server: Serv
     dead_node(&server, "a", &["web"]).await;
     set_unknown(&client, "a", Verdict::Unreachable.reason().unwrap()).await;
     server.delay_all(request_to(Verb::Get, "nodes"), Duration::from_millis(2_100));
-    let running = Running::start(server.config(), config("agg-0", Mode::Enforce));
+    let mut running = Running::start(server.config(), config("agg-0", Mode::Enforce));
+    running.last_seen("a").await;
+    running.order("a", PodOrder::Mark);
     let stats = &running.handle.stats().pods;
     until("the pod is marked", async || value(&stats.marked) == 1).await;
     assert_eq!(ready_status(&client, "Pod", "web").await, "False");

@@ -29,9 +29,9 @@ mod notices;
 mod pending_pods;
 mod pods;
 mod policies;
-mod public_paths;
 mod raw_api;
 mod regime;
+mod replicas;
 mod request_semantics;
 mod restores;
 mod server;
@@ -77,7 +77,7 @@ const CASES: &[Case] = cases! {
         pods_are_marked_although_each_node_read_is_slow,
         a_black_holed_connection_ends_leadership_and_makes_the_cache_stale,
         a_watch_from_a_future_version_causes_a_relist,
-        an_alive_verdict_delays_the_marking_of_pods,
+        a_pod_that_is_ready_again_under_our_mark_is_marked_after_22_s,
         an_api_outage_delays_the_pods_of_an_old_mark,
         html_responses_end_leadership_and_writes_until_the_server_recovers,
     }
@@ -105,6 +105,7 @@ const CASES: &[Case] = cases! {
     election {
         a_stopped_leader_is_replaced,
         a_pause_outlasts_the_deletion_of_the_lease,
+        the_leader_ends_a_pause_at_its_expiry,
         an_older_lease_shows_a_restore_of_etcd_until_it_has_caught_up,
         a_leader_that_loses_the_api_server_stops_leading,
         one_failed_call_is_no_outage_and_two_are,
@@ -124,7 +125,7 @@ const CASES: &[Case] = cases! {
         a_controller_that_is_faster_leaves_nothing_to_write,
         a_slice_that_changes_meanwhile_is_read_again,
         a_pod_that_is_ready_again_keeps_its_endpoint,
-        an_alive_verdict_stops_the_marking,
+        a_new_order_stops_the_marking,
         a_heartbeat_that_the_watch_has_not_seen_stops_the_marking,
         endpoints_wait_for_the_end_of_a_pause,
         endpoints_wait_for_the_end_of_a_hold,
@@ -183,14 +184,13 @@ const CASES: &[Case] = cases! {
         pods_are_marked_before_the_node,
         a_lease_renewal_stops_the_marking,
         a_status_report_stops_the_marking,
-        a_withdrawal_stops_the_marking,
-        the_marking_stops_unless_the_judge_confirms_it,
+        another_order_stops_the_marking,
+        pods_are_watched_only_while_some_delay_is_under_40_s,
     }
     pods {
         a_new_leader_marks_the_pods_that_its_predecessor_missed,
         marking_stops_when_the_node_recovers,
-        pods_follow_a_node_whose_decision_is_withdrawn_during_the_patch,
-        pods_wait_if_the_agent_answers_during_the_patch,
+        pods_follow_the_order_for_a_node_whose_decision_is_withdrawn_during_the_patch,
         a_pod_that_changes_meanwhile_is_read_again_and_marked,
         the_node_is_read_again_before_a_delayed_pod_patch,
         pods_are_all_marked_through_a_slow_server,
@@ -200,8 +200,14 @@ const CASES: &[Case] = cases! {
         a_hold_stops_the_marking_of_pods,
         in_the_external_regime_pods_are_marked_at_once,
     }
+    replicas {
+        only_pods_whose_workload_keeps_a_ready_pod_on_a_healthy_host_leave_early,
+        one_read_of_a_workload_serves_all_nodes_that_had_failed,
+        a_pod_that_was_marked_since_the_read_does_not_count,
+        pods_wait_if_their_workload_may_not_be_read,
+    }
     restores {
-        an_unchanged_pod_gets_its_former_condition_until_the_host_fails_again,
+        an_unchanged_pod_gets_its_former_condition,
         a_restore_is_repeated_after_a_server_error,
         nothing_is_restored_if_the_node_has_another_boot_id,
         nothing_is_restored_on_a_node_that_is_out_of_service,
@@ -279,7 +285,7 @@ fn main() -> ExitCode {
         }
     } else {
         for &case in CASES.iter().chain(FAKE_ONLY_CASES) {
-            let name = format!("standin::{}", case.name);
+            let name = format!("fake_api::{}", case.name);
             trials.push(Trial::test(name, move || on_the_fake_server(case)));
         }
     }
@@ -290,7 +296,7 @@ fn main() -> ExitCode {
 
 fn on_the_fake_server(case: Case) -> Result<(), Failed> {
     runtime()?.block_on(async {
-        (case.run)(Server::standin().await).await;
+        (case.run)(Server::fake_api().await).await;
         Ok(())
     })
 }

@@ -1,22 +1,20 @@
 //! Pods of a Node whose mark is delayed, so that no Unknown guards their writes.
 
-use std::time::Duration;
-
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
-use kube::api::{Api, Patch, PatchParams};
+use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams};
 use serde_json::json;
-use swimlet_cluster::writes::pods::PodSelectors;
-use swimlet_cluster::{Clients, Mode};
+use swimlet_cluster::{Clients, Mode, PodSelectors};
+use swimlet_fake_api::Verb;
 use swimlet_fixtures::kube_client::{RELAXED, Running, config, decision, until};
-use swimlet_standin::Verb;
-use swimlet_verdict::{Decision, LeaseRead, Verdict, WaitingPods, WriteOutcome};
+use swimlet_judge::{Decision, LeaseRead, PodOrder, WaitingPods, WriteOutcome};
+use swimlet_policy::NodeLivenessPolicy;
 
 use crate::leases::lease;
 use crate::server::Server;
 use crate::support::{
-    Setup, dead_node, events, our_requests, pod_marker_list, reached, ready_status, set_ready,
-    value,
+    Setup, dead_node, events, first_step, leaves_early, our_requests, pod_marker_list, reached,
+    ready_status, set_ready, value,
 };
 
 async fn pods_only(setup: &mut Setup) -> Decision {
@@ -24,9 +22,9 @@ async fn pods_only(setup: &mut Setup) -> Decision {
     let LeaseRead::Renewed { fingerprint, .. } = read else {
         panic!("the node has a Lease")
     };
-    let mut decision = decision(&setup.seen);
+    leaves_early(&setup.client, "web").await;
+    let mut decision = first_step(&setup.seen);
     decision.evidence.lease = Some(fingerprint);
-    decision.node_mark_in = Some(Duration::from_secs(35));
     decision
 }
 
@@ -38,7 +36,7 @@ pub(crate) async fn pods_are_marked_before_the_node(server: Server) {
         .assert_outcome(&early, WriteOutcome::PodsOnly)
         .await;
     until("the pod is marked", async || {
-        setup.kube.handle.confirm_pod_marks(|_| true);
+        setup.kube.tick();
         ready_status(&setup.client, "Pod", "web").await == "False"
     })
     .await;
@@ -96,7 +94,7 @@ pub(crate) async fn the_watch_follows_the_pods_that_delay_their_node(server: Ser
     ] {
         set_role_and_annotation(&setup, "pg", role, waits).await;
         until(&format!("it reports {expected:?}"), async || {
-            **setup.kube.waiting_pods.borrow() == *expected
+            setup.kube.told.lock().unwrap().waiting_pods.as_deref() == Some(expected)
         })
         .await;
     }
@@ -113,7 +111,7 @@ pub(crate) async fn annotated_and_selected_pods_wait_for_the_node(server: Server
         .assert_outcome(&early, WriteOutcome::PodsOnly)
         .await;
     until("the pass has ended", async || {
-        setup.kube.handle.confirm_pod_marks(|_| true);
+        setup.kube.tick();
         value(&setup.kube.handle.stats().pods.nodes) > 0
     })
     .await;
@@ -143,7 +141,7 @@ async fn assert_marks_no_pod(server: Server, interrupt: impl AsyncFnOnce(&Setup)
     hold.release();
     let stats = setup.kube.handle.stats().pods.clone();
     until("the pass has ended", async || {
-        setup.kube.handle.confirm_pod_marks(|_| true);
+        setup.kube.tick();
         value(&stats.overtaken) + value(&stats.nodes) + value(&stats.failed) > 0
     })
     .await;
@@ -168,20 +166,43 @@ pub(crate) async fn a_status_report_stops_the_marking(server: Server) {
     .await;
 }
 
-pub(crate) async fn a_withdrawal_stops_the_marking(server: Server) {
+pub(crate) async fn another_order_stops_the_marking(server: Server) {
     assert_marks_no_pod(server, async |setup| {
-        let withheld = Decision {
-            verdict: Verdict::Withheld,
-            ..decision(&setup.seen)
-        };
-        setup.kube.decide(withheld);
+        setup.kube.order("a", PodOrder::Wait);
     })
     .await;
 }
 
-pub(crate) async fn the_marking_stops_unless_the_judge_confirms_it(server: Server) {
-    assert_marks_no_pod(server, async |setup| {
-        setup.kube.handle.confirm_pod_marks(|_| false);
-    })
-    .await;
+pub(crate) async fn pods_are_watched_only_while_some_delay_is_under_40_s(server: Server) {
+    server.install_crds();
+    let client = server.client().unwrap();
+    let clients = Clients::from_config(server.config()).unwrap();
+    let mut kube = Running::with_default_delay(clients, PodSelectors::shipped());
+    dead_node(&server, "a", &["pg"]).await;
+    kube.node("a").await;
+    kube.leads().await;
+    let lists = our_requests(&server, "pods", "", Verb::List);
+    assert!(lists.iter().all(|list| list.namespace.is_some()));
+
+    let policies = Api::<NodeLivenessPolicy>::all(client);
+    let spec = json!({"nodeSelector": {}, "mode": "Enforce", "nodeMarkDelaySeconds": 39});
+    let policy = NodeLivenessPolicy::new("early", serde_json::from_value(spec).unwrap());
+    policies
+        .create(&PostParams::default(), &policy)
+        .await
+        .unwrap();
+    let are_known = || {
+        kube.told
+            .lock()
+            .unwrap()
+            .waiting_pods
+            .as_deref()
+            .is_some_and(|pods| *pods != WaitingPods::Unknown)
+    };
+    until("they are watched", async || are_known()).await;
+    policies
+        .delete("early", &DeleteParams::default())
+        .await
+        .unwrap();
+    until("the watch has ended", async || !are_known()).await;
 }

@@ -7,10 +7,9 @@ use kube::Client;
 use kube::api::{Api, DynamicObject, Patch, PatchParams};
 use kube::core::{ApiResource, GroupVersionKind};
 use serde_json::{Value, json};
-use swimlet_cluster::election::Timing;
-use swimlet_cluster::{Deadlines, Mode};
-use swimlet_standin::{Matcher, Verb};
-use swimlet_verdict::{Input, WriteOutcome};
+use swimlet_cluster::{Deadlines, Mode, Timing};
+use swimlet_fake_api::{Matcher, Verb};
+use swimlet_judge::{Input, WriteOutcome};
 
 use crate::server::Server;
 use crate::support::{

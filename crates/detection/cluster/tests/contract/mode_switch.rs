@@ -4,9 +4,9 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{Api, DeleteParams, PostParams};
 use serde_json::json;
 use swimlet_cluster::{Mode, PolicyResolver};
+use swimlet_fake_api::{Answer, Hold, StatusCode, Verb};
 use swimlet_fixtures::kube_client::{Running, decision, until};
-use swimlet_standin::{Answer, Hold, StatusCode, Verb};
-use swimlet_verdict::{NodeSeen, Policy, Profile, WriteOutcome};
+use swimlet_judge::{NodeSeen, Policy, Profile, WriteOutcome};
 
 use crate::raw_api::object;
 use crate::server::Server;
@@ -43,8 +43,8 @@ pub(crate) async fn prepare(server: &Server, mode: &str) -> Hold {
 
 pub(crate) async fn switch(kube: &Running, poll: Hold) {
     poll.release();
-    until("the judge has the new mode", async || {
-        !kube.handle.take_policy_changes().is_empty()
+    kube.until_told("the judge has the new mode", |told| {
+        !std::mem::take(&mut told.policy_changes).is_empty()
     })
     .await;
 }

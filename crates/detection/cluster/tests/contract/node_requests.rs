@@ -4,10 +4,10 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::{Api, Patch, PatchParams};
 use serde_json::{Value, json};
 use swimlet_cluster::{HOLD_ANNOTATION, Mode};
+use swimlet_fake_api::Verb;
 use swimlet_fixtures::control_plane::{agent_pod, make_running};
-use swimlet_fixtures::kube_client::{Running, until};
-use swimlet_standin::Verb;
-use swimlet_verdict::{NodeRef, NodeRoute};
+use swimlet_fixtures::kube_client::Running;
+use swimlet_judge::{NodeRef, NodeRoute, Routes};
 
 use crate::heartbeats::next_pod;
 use crate::server::Server;
@@ -49,20 +49,20 @@ async fn leader(server: &Server, mode: Mode, through_nodes: bool) -> (Running, N
 }
 
 fn send(kube: &Running, node: &NodeRef) {
-    let mut request = Some(node.clone());
-    kube.handle.router().send_from(|| request.take());
+    kube.handle.request_through_node(node.clone()).unwrap();
 }
 
 async fn until_request_fails(kube: &Running) {
-    until("the failure", async || {
-        !kube.handle.router().take_failed().is_empty()
+    kube.until_told("the failure", |told| {
+        told.node_requests.pop() == Some(false)
     })
     .await;
 }
 
 async fn until_route_is(kube: &Running, node: &NodeRef, route: NodeRoute) {
-    until("the route", async || {
-        kube.handle.router().routes(&node.name).node == route
+    let is_route = |routes: &Routes| routes.node == route;
+    kube.until_told("the route", |told| {
+        told.routes.get(node.name.as_str()).is_some_and(is_route)
     })
     .await;
 }
@@ -78,7 +78,8 @@ pub(crate) async fn a_request_changes_one_field_and_its_reset_is_reported(server
     assert_eq!(status(&server).await, expected);
     set_info(&server, json!({"kubeProxyVersion": ""})).await;
     until_route_is(&kube, &node, NodeRoute::Idle).await;
-    assert_eq!(kube.handle.router().take_failed(), []);
+    kube.until_told("the request's end", |told| told.node_requests == [true])
+        .await;
 }
 
 pub(crate) async fn a_request_fails_if_the_node_changes_or_is_not_eligible(server: Server) {
@@ -114,7 +115,7 @@ pub(crate) async fn requests_are_off_in_observe_mode_and_by_the_setting(server: 
     dead_node(&server, "a", &[]).await;
     for (mode, through_nodes) in [(Mode::Observe, true), (Mode::Enforce, false)] {
         let (kube, node) = leader(&server, mode, through_nodes).await;
-        assert_eq!(kube.handle.router().routes(&node.name).node, NodeRoute::Off);
+        until_route_is(&kube, &node, NodeRoute::Off).await;
         kube.stopped().await.unwrap();
     }
 }
@@ -123,14 +124,16 @@ pub(crate) async fn a_pod_that_does_not_run_is_reported_with_its_state(server: S
     let pods: Api<Pod> = Api::namespaced(server.client().unwrap(), "swimlet-system");
     make_running(&pods, agent_pod("agent-a", "a")).await;
     let mut kube = Running::with_routes(server.config(), Mode::Enforce, false);
-    let agent_runs = |kube: &Running| {
-        kube.handle
-            .router()
-            .routes(&"a".parse().unwrap())
-            .agent_runs
+    let until_agent_runs = async |kube: &Running, runs: bool| {
+        let is_told = |routes: &Routes| routes.agent_runs == runs;
+        kube.until_told("the pod's state", |told| {
+            told.routes.get("a").is_some_and(is_told)
+        })
+        .await;
     };
     let running = next_pod(&mut kube, "a").await;
-    assert!(running.is_some() && agent_runs(&kube));
+    assert!(running.is_some());
+    until_agent_runs(&kube, true).await;
     let container = json!({"name": "swimlet", "image": "i", "imageID": "", "ready": false,
         "restartCount": 0, "state": {"waiting": {"reason": "ImagePullBackOff"}}});
     let patch = Patch::Merge(json!({"status": {"containerStatuses": [container]}}));
@@ -138,5 +141,5 @@ pub(crate) async fn a_pod_that_does_not_run_is_reported_with_its_state(server: S
         .await
         .unwrap();
     assert_eq!(next_pod(&mut kube, "a").await, running);
-    assert!(!agent_runs(&kube));
+    until_agent_runs(&kube, false).await;
 }

@@ -3,8 +3,8 @@
 use kube::api::DeleteParams;
 use serde_json::json;
 use swimlet_cluster::Mode;
-use swimlet_standin::{Answer, StatusCode, Verb};
-use swimlet_verdict::{Input, WatchHealth};
+use swimlet_fake_api::{Answer, StatusCode, Verb};
+use swimlet_judge::{Input, WatchHealth};
 
 use crate::server::Server;
 use crate::support::{dead_node, kubelet, objects, reached, request_to, start};

@@ -4,7 +4,7 @@ use kube::api::{Api, DynamicObject, ListParams};
 use kube::core::{ApiResource, GroupVersionKind};
 use serde_json::Value;
 use swimlet_cluster::Mode;
-use swimlet_verdict::{Brake, Notice};
+use swimlet_judge::{Brake, Notice};
 
 use crate::server::Server;
 use crate::support::{Setup, our_requests, value};
@@ -77,6 +77,6 @@ pub(crate) async fn notices_become_deduplicated_events(server: Server) {
     let expected =
         expected.map(|(kind, name, reason)| (kind.to_owned(), name.to_owned(), reason.to_owned()));
     assert_eq!(reported, expected);
-    let changed = our_requests(&server, "nodes", "status", swimlet_standin::Verb::Patch);
+    let changed = our_requests(&server, "nodes", "status", swimlet_fake_api::Verb::Patch);
     assert!(changed.is_empty());
 }

@@ -6,17 +6,16 @@ use k8s_openapi::api::coordination::v1::Lease;
 use kube::Client;
 use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
-use swimlet_cluster::writes::pods::manual::{Outcome, unknown_nodes};
-use swimlet_cluster::{HOLD_ANNOTATION, Mode, PAUSE_ANNOTATION};
-use swimlet_standin::{Matcher, Verb};
-use swimlet_verdict::{Decision, Verdict};
+use swimlet_cluster::{HOLD_ANNOTATION, ManualOutcome, Mode, PAUSE_ANNOTATION, unknown_nodes};
+use swimlet_fake_api::{Matcher, Verb};
+use swimlet_judge::PodOrder;
 
 use crate::server::Server;
 use crate::support::{
     annotate, dead_node, objects, our_requests, pod_marker_list, reached, ready_status, set_ready,
     set_unknown, start, value,
 };
-use swimlet_fixtures::kube_client::{Running, decision, until};
+use swimlet_fixtures::kube_client::{Running, until};
 
 const SWIMLET_REASON: &str = "NodeUnreachableFromPeers";
 const KUBERNETES_REASON: &str = "NodeStatusUnknown";
@@ -33,13 +32,13 @@ pub(crate) async fn pods_under_another_writers_unknown_are_marked_only_if_it_is_
         dead_node(&server, node, &[&format!("web-{node}")]).await;
         set_unknown(&client, node, reason).await;
     }
-    let kube = start(&server, Mode::Enforce);
-    until("two Nodes are finished", async || {
-        let handle = &kube.handle;
-        handle.confirm_unreachable(|node| node.name.as_str() != "a");
-        value(&handle.stats().pods.nodes) >= 2
-    })
-    .await;
+    let mut kube = start(&server, Mode::Enforce);
+    for node in ["b", "c"] {
+        kube.last_seen(node).await;
+        kube.order(node, PodOrder::Mark);
+    }
+    let stats = &kube.handle.stats().pods;
+    until("two Nodes are finished", async || value(&stats.nodes) >= 2).await;
     for (pod, status) in [("web-a", "True"), ("web-b", "False"), ("web-c", "False")] {
         assert_eq!(ready_status(&client, "Pod", pod).await, status, "{pod}");
     }
@@ -54,27 +53,15 @@ pub(crate) async fn an_answer_stops_the_marking_under_another_writers_unknown(se
     dead_node(&server, "a", &["web"]).await;
     set_unknown(&client, "a", KUBERNETES_REASON).await;
     let mut kube = start(&server, Mode::Enforce);
-    let answers = Decision {
-        verdict: Verdict::AgentMissing,
-        ..decision(&kube.node("a").await)
-    };
+    let mut list = server.hold(pod_marker_list());
+    kube.last_seen("a").await;
     kube.leads().await;
-    let handle = &kube.handle;
-    let ways: [&dyn Fn(); 2] = [&|| kube.decide(answers.clone()), &|| {
-        handle.confirm_unreachable(|_| false);
-    }];
-    for (refute, given_up) in ways.into_iter().zip(1..) {
-        let mut list = server.hold(pod_marker_list());
-        handle.confirm_unreachable(|_| true);
-        reached(&mut list).await;
-        refute();
-        list.release();
-        let overtaken = &handle.stats().pods.overtaken;
-        until("the pass is interrupted", async || {
-            value(overtaken) >= given_up
-        })
-        .await;
-    }
+    kube.order("a", PodOrder::Mark);
+    reached(&mut list).await;
+    kube.order("a", PodOrder::Leave);
+    list.release();
+    let overtaken = &kube.handle.stats().pods.overtaken;
+    until("the pass is interrupted", async || value(overtaken) > 0).await;
     assert!(our_requests(&server, "pods", "status", Verb::Patch).is_empty());
 }
 
@@ -82,11 +69,11 @@ pub(crate) async fn a_pause_leaves_pods_pending_until_an_operator_or_its_end_mar
     server: Server,
 ) {
     let client = server.client().unwrap();
-    let kube = start(&server, Mode::Enforce);
+    let mut kube = start(&server, Mode::Enforce);
     kube.leads().await;
     pause(&client, Some("a drill")).await;
     until("it is paused", async || kube.handle.pause().is_some()).await;
-    two_nodes_stay_pending(&server, &kube, None).await;
+    two_nodes_stay_pending(&server, &mut kube, None).await;
     an_operator_finishes(&client, &kube, "a", &["b"]).await;
     pause(&client, None).await;
     until_pending(&kube, &[]).await;
@@ -97,8 +84,8 @@ pub(crate) async fn a_hold_leaves_pods_pending_until_an_operator_or_its_end_mark
     server: Server,
 ) {
     let client = server.client().unwrap();
-    let kube = start(&server, Mode::Enforce);
-    two_nodes_stay_pending(&server, &kube, Some("disk swap")).await;
+    let mut kube = start(&server, Mode::Enforce);
+    two_nodes_stay_pending(&server, &mut kube, Some("disk swap")).await;
     an_operator_finishes(&client, &kube, "b", &["a"]).await;
     annotate(&client, "a", json!({HOLD_ANNOTATION: null})).await;
     until_pending(&kube, &[]).await;
@@ -107,8 +94,8 @@ pub(crate) async fn a_hold_leaves_pods_pending_until_an_operator_or_its_end_mark
 
 pub(crate) async fn observe_leaves_pods_pending_until_an_operator_marks_them(server: Server) {
     let client = server.client().unwrap();
-    let kube = start(&server, Mode::Observe);
-    two_nodes_stay_pending(&server, &kube, None).await;
+    let mut kube = start(&server, Mode::Observe);
+    two_nodes_stay_pending(&server, &mut kube, None).await;
     an_operator_finishes(&client, &kube, "a", &["b"]).await;
     an_operator_finishes(&client, &kube, "b", &[]).await;
     assert!(our_requests(&server, "pods", "status", Verb::Patch).is_empty());
@@ -120,7 +107,7 @@ pub(crate) async fn an_operator_marks_nothing_on_an_outdated_read(server: Server
     dead_node(&server, "a", &["web"]).await;
     set_unknown(&client, "a", SWIMLET_REASON).await;
     let listed = unknown_nodes(&client).await.unwrap().remove(0);
-    let nothing = Outcome {
+    let nothing = ManualOutcome {
         marked: 0,
         complete: Ok(false),
     };
@@ -152,12 +139,14 @@ pub(crate) async fn an_operator_marks_nothing_on_an_outdated_read(server: Server
 }
 
 /// Node `a` gets swimlet's Unknown and `b` that of Kubernetes. The aggregator only lists their pods.
-async fn two_nodes_stay_pending(server: &Server, kube: &Running, hold: Option<&str>) {
+async fn two_nodes_stay_pending(server: &Server, kube: &mut Running, hold: Option<&str>) {
     let client = server.client().unwrap();
     for (node, reason) in [("a", SWIMLET_REASON), ("b", KUBERNETES_REASON)] {
         dead_node(server, node, &[&format!("web-{node}")]).await;
         annotate(&client, node, json!({HOLD_ANNOTATION: hold})).await;
         set_unknown(&client, node, reason).await;
+        kube.last_seen(node).await;
+        kube.order(node, PodOrder::Mark);
     }
     until_pending(kube, &["a", "b"]).await;
     until("a pass over each has ended", async || {
@@ -180,10 +169,9 @@ async fn an_operator_finishes(client: &Client, kube: &Running, name: &str, left:
     until_pending(kube, left).await;
 }
 
-/// Waits until exactly these Nodes are pending, with a judge that finds every node unreachable.
+/// Waits until exactly these Nodes are pending.
 async fn until_pending(kube: &Running, names: &[&str]) {
     until(&format!("{names:?} are pending"), async || {
-        kube.handle.confirm_unreachable(|_| true);
         kube.handle.pods_pending().is_some_and(|nodes| {
             let mut pending: Vec<_> = nodes.iter().map(|node| node.name.as_str()).collect();
             pending.sort_unstable();

@@ -6,8 +6,8 @@ use std::time::Duration;
 use kube::api::{Patch, PatchParams, PostParams};
 use serde_json::json;
 use swimlet_cluster::{Clients, Mode};
-use swimlet_standin::{Answer, Verb};
-use swimlet_verdict::{Decision, Input, ReadyStatus, Regime, Verdict, WriteOutcome};
+use swimlet_fake_api::{Answer, Verb};
+use swimlet_judge::{Decision, Input, PodOrder, ReadyStatus, Regime, Verdict, WriteOutcome};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -25,7 +25,9 @@ pub(crate) async fn a_new_leader_marks_the_pods_that_its_predecessor_missed(serv
     let client = server.client().unwrap();
     dead_node(&server, "a", &["web"]).await;
     set_unknown(&client, "a", "NodeUnreachableFromPeers").await;
-    let kube = start(&server, Mode::Enforce);
+    let mut kube = start(&server, Mode::Enforce);
+    kube.last_seen("a").await;
+    kube.order("a", PodOrder::Mark);
     until("the pod is marked", async || {
         condition(&read(&client, "Pod", "web").await, "Ready")["status"] == "False"
     })
@@ -61,21 +63,10 @@ pub(crate) async fn marking_stops_when_the_node_recovers(server: Server) {
     assert!(our_requests(&server, "pods", "status", Verb::Patch).is_empty());
 }
 
-/// The judge withdraws a decision for many reasons, such as a short API outage. Only `Alive` says
-/// anything about the node.
-pub(crate) async fn pods_follow_a_node_whose_decision_is_withdrawn_during_the_patch(
+/// The judge withdraws a decision for many reasons, such as a short API outage, and its patch may still apply.
+pub(crate) async fn pods_follow_the_order_for_a_node_whose_decision_is_withdrawn_during_the_patch(
     server: Server,
 ) {
-    assert!(!pods_wait_after(server, Verdict::Withheld).await);
-}
-
-pub(crate) async fn pods_wait_if_the_agent_answers_during_the_patch(server: Server) {
-    assert!(pods_wait_after(server, Verdict::Alive).await);
-}
-
-/// Submits `verdict` while the Node's patch is in flight. Returns whether the first pass over the pods
-/// leaves them alone.
-async fn pods_wait_after(server: Server, verdict: Verdict) -> bool {
     let client = server.client().unwrap();
     dead_node(&server, "a", &["web"]).await;
     // Only the writer reports the mark, so no pass starts before its attempt has ended.
@@ -85,25 +76,18 @@ async fn pods_wait_after(server: Server, verdict: Verdict) -> bool {
     kube.leads().await;
     let patch = decide_and_hold(&server, &mut kube, &seen, status_patch()).await;
     let withdrawal = Decision {
-        verdict,
+        verdict: Verdict::Withheld,
         ..decision(&seen)
     };
     kube.decide(withdrawal);
+    kube.order("a", PodOrder::Leave);
     patch.release();
     assert_eq!(kube.outcome().await, WriteOutcome::Written);
-    // A pass that may write ends without a second list.
-    let stats = kube.handle.stats().pods.clone();
-    let lists = || {
-        let requests = server.requests().into_iter();
-        requests
-            .filter(|request| pod_marker_list().matches(request))
-            .count()
-    };
-    until("a pass has ended", async || {
-        value(&stats.nodes) == 1 || lists() > 1
-    })
-    .await;
-    ready_status(&client, "Pod", "web").await == "True"
+    assert_eq!(kube.handle.pods_pending(), Some(Vec::new()));
+    assert!(our_requests(&server, "pods", "status", Verb::Patch).is_empty());
+    kube.order("a", PodOrder::Mark);
+    let is_marked = async || ready_status(&client, "Pod", "web").await == "False";
+    until("the pod is marked", is_marked).await;
 }
 
 pub(crate) async fn a_pod_that_changes_meanwhile_is_read_again_and_marked(server: Server) {

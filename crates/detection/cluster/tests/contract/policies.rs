@@ -4,10 +4,9 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::Client;
 use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
-use swimlet_cluster::writes::writer::schedule::Submission;
 use swimlet_cluster::{Clients, HeartbeatRequests, Mode, PolicyResolver};
-use swimlet_standin::Verb;
-use swimlet_verdict::{AgentPod, HeartbeatRequest, NodeSeen, Policy, Profile, WriteOutcome};
+use swimlet_fake_api::Verb;
+use swimlet_judge::{AgentPod, HeartbeatRequest, NodeSeen, Policy, Profile, WriteOutcome};
 
 use crate::heartbeats::next_pod;
 use crate::server::Server;
@@ -52,10 +51,10 @@ pub(crate) async fn each_node_is_handled_in_its_own_mode(server: Server) {
     let (a, b) = (kube.last_seen("a").await, kube.last_seen("b").await);
     kube.leads().await;
     kube.handle.set_policy_resolver(by_label());
-    assert_eq!(
-        kube.handle.take_policy_changes(),
-        std::slice::from_ref(&a.node)
-    );
+    kube.until_told("the new policy", |told| {
+        told.policy_changes == std::slice::from_ref(&a.node)
+    })
+    .await;
     assert_eq!(kube.handle.policy(&a.node), policy(Mode::Enforce));
     assert_eq!(kube.handle.policy(&b.node), None);
 
@@ -103,9 +102,7 @@ pub(crate) async fn a_policy_change_supersedes_a_decision_in_flight(server: Serv
         assert_eq!(kube.outcome().await, WriteOutcome::Superseded);
     }
     // The judge has not learnt of the policy yet.
-    kube.handle
-        .submit(Submission::new(decision(&seen), None))
-        .unwrap();
+    kube.handle.submit(decision(&seen)).unwrap();
     assert_eq!(kube.outcome().await, WriteOutcome::Superseded);
     assert!(our_requests(&server, "nodes", "status", Verb::Patch).is_empty());
     kube.write(&decision(&seen)).await;
@@ -140,7 +137,7 @@ pub(crate) async fn a_label_that_the_watch_has_not_seen_stops_the_marking_of_pod
     server.delay_all(request_to(Verb::Watch, "nodes"), PATIENCE);
     let (kube, seen) = enforcing_leader(&server).await;
     label(&client, "a", Mode::Observe).await;
-    kube.handle.confirm_unreachable(|_| true);
+    kube.order("a", swimlet_judge::PodOrder::Mark);
     let stats = &kube.handle.stats().pods;
     until("a pass has ended", async || {
         value(&stats.overtaken) + value(&stats.nodes) > 0

@@ -1,22 +1,21 @@
-//! Restoring the pods of a host that returns. Each case plays the judge, and sends its signs of life.
-
-use std::time::Duration;
+//! Restoring the replicas of a host that returns. Each case plays the judge.
 
 use jiff::Timestamp;
 use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 use swimlet_cluster::Mode;
-use swimlet_fixtures::kube_client::{condition, decision, until};
+use swimlet_fake_api::{Answer, Verb};
+use swimlet_fixtures::kube_client::{condition, until};
+use swimlet_judge::{PodOrder, WriteOutcome};
 use swimlet_policy::{NodeFence, NodeFenceSpec};
-use swimlet_protocol::Generation;
-use swimlet_standin::{Answer, Verb};
-use swimlet_verdict::SignsOfLife;
 
 use crate::server::Server;
-use crate::support::{Setup, objects, our_requests, read, ready_status, request_to, value};
+use crate::support::{
+    Setup, first_step, leaves_early, objects, our_requests, read, ready_status, request_to, value,
+};
 
 impl Setup {
-    /// Marks the Node of a silent host and its pods. Returns the pods as they were before.
+    /// Marks the replicas of a silent host. Returns the pods as they were before.
     async fn with_marked_pods(server: Server, names: &[&str]) -> (Self, Vec<Value>) {
         let mut setup = Self::of(server, Mode::Enforce, names).await;
         let mut before = Vec::new();
@@ -27,12 +26,20 @@ impl Setup {
             ]);
             let status = json!({"status": {"conditions": conditions}});
             setup.patch_status("Pod", name, status).await;
+            leaves_early(&setup.client, name).await;
             before.push(read(&setup.client, "Pod", name).await);
         }
-        setup.observe(false);
-        setup.kube.write(&decision(&setup.seen)).await;
+        let decision = first_step(&setup.seen);
+        setup
+            .kube
+            .assert_outcome(&decision, WriteOutcome::PodsOnly)
+            .await;
         let stats = setup.kube.handle.stats().pods.clone();
-        until("the pods are marked", async || value(&stats.nodes) == 1).await;
+        until("the pods are marked", async || {
+            setup.kube.tick();
+            value(&stats.nodes) == 1
+        })
+        .await;
         (setup, before)
     }
 
@@ -43,18 +50,10 @@ impl Setup {
         api.patch_status(name, &params, &patch).await.unwrap();
     }
 
-    fn observe(&self, answers: bool) {
-        let mut signs = SignsOfLife::default();
-        signs.generation = Some(Generation(1));
-        signs.answered_ago = answers.then_some(Duration::ZERO);
-        signs.silent_for = (!answers).then_some(Duration::from_secs(4));
-        let nodes = std::slice::from_ref(&self.seen.node);
-        self.kube.handle.observe(nodes, |_| signs);
-    }
-
     async fn answer_until(&self, what: &str, mut is_done: impl AsyncFnMut() -> bool) {
+        self.kube.order("a", PodOrder::Restore);
         until(what, async || {
-            self.observe(true);
+            self.kube.tick();
             is_done().await
         })
         .await;
@@ -79,9 +78,7 @@ impl Setup {
     }
 }
 
-pub(crate) async fn an_unchanged_pod_gets_its_former_condition_until_the_host_fails_again(
-    server: Server,
-) {
+pub(crate) async fn an_unchanged_pod_gets_its_former_condition(server: Server) {
     let (setup, before) = Setup::with_marked_pods(server, &["changed", "web"]).await;
     let message = json!({"status": {"message": "changed"}});
     setup.patch_status("Pod", "changed", message).await;
@@ -95,12 +92,6 @@ pub(crate) async fn an_unchanged_pod_gets_its_former_condition_until_the_host_fa
         condition(&before[1], "Ready")
     );
     assert_eq!(ready_status(&setup.client, "Pod", "changed").await, "False");
-    assert_eq!(ready_status(&setup.client, "Node", "a").await, "Unknown");
-    assert_eq!(setup.kube.handle.pods_pending(), Some(Vec::new()));
-
-    setup.observe(false);
-    let is_marked = async || ready_status(&setup.client, "Pod", "web").await == "False";
-    until("the pod is marked again", is_marked).await;
 }
 
 pub(crate) async fn a_restore_is_repeated_after_a_server_error(server: Server) {

@@ -2,14 +2,15 @@
 
 use std::ops::Deref;
 
+use k8s_openapi::api::apps::v1::{DaemonSet, ReplicaSet};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Event, Node, Pod, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::{Api, DeleteParams, ListParams};
 use kube::config::{AuthInfo, KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
+use swimlet_fake_api::{FakeApi, Options};
 use swimlet_rig::{ControlPlane, User};
-use swimlet_standin::{Options, Standin};
 
 use swimlet_fixtures::control_plane::aggregator;
 
@@ -19,20 +20,20 @@ pub(crate) const TEST_LABEL: &str = "swimlet.dev/test";
 /// An empty API server with the namespace `swimlet-system`. Its proxy can replace responses, cut
 /// connections, and hold a request to set up a race.
 pub(crate) struct Server {
-    proxy: Standin,
+    proxy: FakeApi,
     /// swimlet's credentials. On the real server they have only the shipped permissions.
     aggregator: AuthInfo,
 }
 
 impl Server {
     /// Starts the fake API server.
-    pub(crate) async fn standin() -> Self {
+    pub(crate) async fn fake_api() -> Self {
         let options = Options {
             namespaces: vec!["swimlet-system".to_owned()],
             ..Options::default()
         };
         Self {
-            proxy: Standin::start(options).await.unwrap(),
+            proxy: FakeApi::start(options).await.unwrap(),
             aggregator: AuthInfo::default(),
         }
     }
@@ -43,7 +44,7 @@ impl Server {
         let admin = config(cluster, &User::Admin).await;
         let aggregator = config(cluster, &aggregator()).await;
         Self {
-            proxy: Standin::in_front_of(admin, Options::default())
+            proxy: FakeApi::in_front_of(admin, Options::default())
                 .await
                 .unwrap(),
             aggregator: aggregator.auth_info,
@@ -59,9 +60,9 @@ impl Server {
 }
 
 impl Deref for Server {
-    type Target = Standin;
+    type Target = FakeApi;
 
-    fn deref(&self) -> &Standin {
+    fn deref(&self) -> &FakeApi {
         &self.proxy
     }
 }
@@ -85,6 +86,10 @@ async fn clean(admin: &Client) {
     services.delete_collection(&now, &ours).await.unwrap();
     let slices: Api<EndpointSlice> = Api::default_namespaced(admin.clone());
     slices.delete_collection(&now, &ours).await.unwrap();
+    let sets: Api<ReplicaSet> = Api::default_namespaced(admin.clone());
+    sets.delete_collection(&now, &ours).await.unwrap();
+    let sets: Api<DaemonSet> = Api::default_namespaced(admin.clone());
+    sets.delete_collection(&now, &ours).await.unwrap();
     for namespace in ["default", "kube-node-lease", "swimlet-system"] {
         let pods: Api<Pod> = Api::namespaced(admin.clone(), namespace);
         pods.delete_collection(&now, &all).await.unwrap();

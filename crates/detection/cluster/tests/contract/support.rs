@@ -7,12 +7,11 @@ use kube::Client;
 use kube::api::{Api, DynamicObject, ListParams, Patch, PatchParams};
 use kube::core::{ApiResource, GroupVersionKind};
 use serde_json::{Value, json};
-use swimlet_cluster::election::Timing;
-use swimlet_cluster::{Clients, Deadlines, KubeClientConfig, Mode};
-use swimlet_standin::{
+use swimlet_cluster::{Clients, Deadlines, KubeClientConfig, Mode, Timing};
+use swimlet_fake_api::{
     Answer, Hold, HollowKubelet, HollowPod, KubeletSpec, Matcher, RequestRecord, Verb,
 };
-use swimlet_verdict::{NodeSeen, WriteOutcome};
+use swimlet_judge::{Decision, NodeSeen, WriteOutcome};
 
 use super::server::Server;
 use swimlet_fixtures::kube_client::{PATIENCE, RELAXED, Running, config, decision};
@@ -265,4 +264,21 @@ pub(crate) async fn annotate(client: &Client, node: &str, annotations: Value) {
 
 pub(crate) fn value(counter: &AtomicU64) -> u64 {
     counter.load(Ordering::Relaxed)
+}
+
+/// Lets a pod without a workload be marked before its Node.
+pub(crate) async fn leaves_early(client: &Client, pod: &str) {
+    let patch = json!({"metadata": {"annotations": {"swimlet.dev/wait-for-node": "false"}}});
+    let (pods, params) = (objects(client, "Pod", "pods", true), PatchParams::default());
+    pods.patch(pod, &params, &Patch::Merge(patch))
+        .await
+        .unwrap();
+}
+
+/// A decision to mark only the node's replicas.
+pub(crate) fn first_step(seen: &NodeSeen) -> Decision {
+    Decision {
+        node_mark_in: Some(Duration::from_secs(37)),
+        ..decision(seen)
+    }
 }

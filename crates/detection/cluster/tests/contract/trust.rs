@@ -8,10 +8,12 @@ use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret, ServiceAccount};
 use kube::Client;
 use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams};
 use serde_json::json;
-use swimlet_cluster::certificates::tokens::{TokenError, is_there, node_of, review};
-use swimlet_cluster::certificates::trust;
-use swimlet_cluster::{Clients, KeptCa, KubeClient, Mode, Presence, TrustError, TrustStore};
-use swimlet_verdict::{NodeRef, NodeUid};
+use swimlet_cluster::{
+    CA_CERTIFICATES, Clients, KeptCa, KubeClient, Mode, Presence, ROTATE_ANNOTATION,
+    ROTATION_ANNOTATION, TokenError, TrustError, TrustStore, node_exists, node_of_token,
+    review_token,
+};
+use swimlet_judge::{NodeRef, NodeUid};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -84,7 +86,7 @@ pub(crate) async fn aggregators_that_start_together_agree_on_one_ca(server: Serv
     assert!(store.publish(&ca).await.unwrap().is_new);
     assert!(!store.publish(&ca).await.unwrap().is_new);
     let bundle = bundles(&server).get(NAME).await.unwrap().data.unwrap();
-    assert_eq!(bundle[trust::CERTIFICATES], ca.certificates);
+    assert_eq!(bundle[CA_CERTIFICATES], ca.certificates);
 }
 
 /// Requesting a rotation needs no access to the Secret. Concurrent aggregators make each step once.
@@ -101,7 +103,7 @@ pub(crate) async fn a_rotation_is_requested_on_the_config_map_and_stored_in_the_
     let make = |_: Option<&KeptCa>| Ok::<_, TrustError>(Some(first.clone()));
     let ca = store.open(make).await.unwrap();
     assert_eq!(store.publish(&ca).await.unwrap().asked, None);
-    let asks = json!({"metadata": {"annotations": {trust::ROTATE_ANNOTATION: "anna: leaked"}}});
+    let asks = json!({"metadata": {"annotations": {ROTATE_ANNOTATION: "anna: leaked"}}});
     let (bundles, params) = (bundles(&server), PatchParams::default());
     let patch = Patch::Merge(asks);
     bundles.patch(NAME, &params, &patch).await.unwrap();
@@ -127,7 +129,7 @@ pub(crate) async fn a_rotation_is_requested_on_the_config_map_and_stored_in_the_
     assert!(ca.next_key.is_some());
     assert_eq!(store.publish(&ca).await.unwrap().asked, None);
     let shown = bundles.get(NAME).await.unwrap().metadata.annotations;
-    assert_eq!(shown.unwrap()[trust::ROTATION_ANNOTATION], "announced");
+    assert_eq!(shown.unwrap()[ROTATION_ANNOTATION], "announced");
 
     let end = |_: Option<&KeptCa>| Ok::<_, TrustError>(Some(first.clone()));
     assert_eq!(store.open(end).await.unwrap(), first);
@@ -200,8 +202,8 @@ impl AgentPod {
 
     /// Returns the Node that a new token is bound to.
     async fn node(&self, client: &Client) -> NodeRef {
-        let user = review(client, &self.token(AUDIENCE, true).await, AUDIENCE).await;
-        node_of(&user.unwrap(), ACCOUNT).unwrap()
+        let user = review_token(client, &self.token(AUDIENCE, true).await, AUDIENCE).await;
+        node_of_token(&user.unwrap(), ACCOUNT).unwrap()
     }
 }
 
@@ -212,18 +214,18 @@ pub(crate) async fn only_a_pod_bound_token_for_the_audience_identifies_a_node(se
     let client = Clients::from_config(server.config()).unwrap().main;
     let node = pod.node(&client).await;
     assert_eq!(node.name.as_str(), "node-1");
-    is_there(&client, &node).await.unwrap();
+    node_exists(&client, &node).await.unwrap();
 
-    let unbound = review(&client, &pod.token(AUDIENCE, false).await, AUDIENCE).await;
+    let unbound = review_token(&client, &pod.token(AUDIENCE, false).await, AUDIENCE).await;
     assert_eq!(
-        node_of(&unbound.unwrap(), ACCOUNT),
+        node_of_token(&unbound.unwrap(), ACCOUNT),
         Err(TokenError::Unbound)
     );
     for other in [
         pod.token("somebody-else", true).await,
         "no token".to_owned(),
     ] {
-        let refused = review(&client, &other, AUDIENCE).await;
+        let refused = review_token(&client, &other, AUDIENCE).await;
         assert!(
             matches!(refused, Err(TokenError::Unknown(_))),
             "{refused:?}"
@@ -240,7 +242,7 @@ pub(crate) async fn a_deleted_node_is_reported_and_its_token_is_rejected(server:
     let client = clients.main.clone();
     let (reported, mut fates) = mpsc::channel(64);
     let (kube, _handle, _inputs) = KubeClient::new(clients, config("agg-0", Mode::Observe));
-    let kube = kube.with_presence_callback(Arc::new(move |uid, fate| {
+    kube.report_presence(Arc::new(move |uid, fate| {
         reported.try_send((uid.clone(), fate)).unwrap();
     }));
     let mut tasks = JoinSet::new();
@@ -258,19 +260,19 @@ pub(crate) async fn a_deleted_node_is_reported_and_its_token_is_rejected(server:
         .await
         .unwrap();
     expect_fate(&old.uid, Presence::Deleted).await;
-    let refused = is_there(&client, &old).await;
+    let refused = node_exists(&client, &old).await;
     assert_eq!(refused, Err(TokenError::Deleted("node-1".to_owned())));
 
     create_node(&nodes, "node-1").await;
-    let refused = is_there(&client, &old).await;
+    let refused = node_exists(&client, &old).await;
     assert_eq!(refused, Err(TokenError::Replaced("node-1".to_owned())));
     // The API server reads the Node from a cache that may lag.
     until("a new token names the new Node", async || {
-        let user = review(&client, &pod.token(AUDIENCE, true).await, AUDIENCE).await;
-        node_of(&user.unwrap(), ACCOUNT).is_ok_and(|node| node != old)
+        let user = review_token(&client, &pod.token(AUDIENCE, true).await, AUDIENCE).await;
+        node_of_token(&user.unwrap(), ACCOUNT).is_ok_and(|node| node != old)
     })
     .await;
     let new = pod.node(&client).await;
-    is_there(&client, &new).await.unwrap();
+    node_exists(&client, &new).await.unwrap();
     expect_fate(&new.uid, Presence::There).await;
 }

@@ -4,7 +4,7 @@ use kube::api::{Api, PostParams};
 use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
 use serde_json::{Value, json};
 use swimlet_cluster::Mode;
-use swimlet_verdict::{Input, LeaseRead, WriteOutcome};
+use swimlet_judge::{Input, LeaseRead, WriteOutcome};
 
 use crate::server::Server;
 use crate::support::{events, objects, read, start};

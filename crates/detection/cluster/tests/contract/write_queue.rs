@@ -6,10 +6,10 @@ use std::time::Duration;
 use futures::future::join_all;
 use kube::api::PostParams;
 use serde_json::json;
-use swimlet_cluster::writes::writer::schedule::WRITES_AT_ONCE;
+use swimlet_client::WRITES_AT_ONCE;
 use swimlet_cluster::{Deadlines, KubeClientConfig, Mode};
-use swimlet_standin::{Answer, StatusCode, Verb};
-use swimlet_verdict::{Input, NodeSeen, WriteOutcome};
+use swimlet_fake_api::{Answer, StatusCode, Verb};
+use swimlet_judge::{Input, NodeSeen, WriteOutcome};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -89,7 +89,7 @@ pub(crate) async fn an_alive_verdict_withdraws_a_queued_decision(server: Server)
     .await;
     kube.decide(decision(&b));
     let mut alive = decision(&b);
-    alive.verdict = swimlet_verdict::Verdict::Alive;
+    alive.verdict = swimlet_judge::Verdict::Alive;
     kube.decide(alive);
     // Only the rejected decision has an outcome; the other was withdrawn.
     let first = kube
@@ -123,11 +123,11 @@ async fn withdraw_while_the_node_is_read(server: Server, mode: Mode) {
         seen,
     } = Setup::of(server, mode, &[]).await;
     let mut alive = decision(&seen);
-    alive.verdict = swimlet_verdict::Verdict::Alive;
+    alive.verdict = swimlet_judge::Verdict::Alive;
     let read = decide_and_hold(&server, &mut kube, &seen, request_to(Verb::Get, "nodes")).await;
     kube.decide(alive);
     read.release();
-    assert_eq!(kube.outcome().await, WriteOutcome::Superseded);
+    assert_eq!(kube.outcome().await, WriteOutcome::Withdrawn);
     assert!(our_requests(&server, "nodes", "status", Verb::Patch).is_empty());
     assert!(events(&client).await.is_empty(), "an Event was recorded");
 }
@@ -148,7 +148,7 @@ pub(crate) async fn a_read_that_misses_the_deadline_prevents_the_patch(server: S
     let read = decide_and_hold(&server, &mut kube, &seen, request_to(Verb::Get, "nodes")).await;
     tokio::time::sleep(before_patch * 2).await;
     read.release();
-    assert_eq!(kube.outcome().await, WriteOutcome::Superseded);
+    assert_eq!(kube.outcome().await, WriteOutcome::Late);
     assert!(our_requests(&server, "nodes", "status", Verb::Patch).is_empty());
 }
 
@@ -195,7 +195,7 @@ pub(crate) async fn decisions_are_dropped_when_leadership_is_lost_and_regained(s
     for _ in 0..WRITES_AT_ONCE {
         let outcome = kube.outcome().await;
         assert!(
-            matches!(outcome, WriteOutcome::Failed | WriteOutcome::Superseded),
+            matches!(outcome, WriteOutcome::Failed | WriteOutcome::Withdrawn),
             "{outcome:?}"
         );
     }
@@ -225,7 +225,10 @@ pub(crate) async fn a_leader_frozen_before_its_patch_writes_nothing_when_it_resu
         .unwrap()
         .unwrap();
     assert!(
-        matches!(outcome, WriteOutcome::Failed | WriteOutcome::Superseded),
+        matches!(
+            outcome,
+            WriteOutcome::Failed | WriteOutcome::Withdrawn | WriteOutcome::Late
+        ),
         "{outcome:?}"
     );
     assert!(our_requests(&server, "nodes", "status", Verb::Patch).is_empty());

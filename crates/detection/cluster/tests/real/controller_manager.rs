@@ -8,8 +8,8 @@ use kube::api::{Api, ListParams};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use serde::Serialize;
 use swimlet_cluster::Mode;
+use swimlet_fake_api::{Answer, FakeApi, HollowPod, KubeletSpec, Matcher, StatusCode, Verb};
 use swimlet_rig::{ControlPlane, Options, User};
-use swimlet_standin::{Answer, HollowPod, KubeletSpec, Matcher, Standin, StatusCode, Verb};
 
 use swimlet_fixtures::control_plane::{clients, control_plane_with};
 use swimlet_fixtures::kube_client::{Running, condition, config, decision, until};
@@ -20,7 +20,7 @@ const GRACE: Duration = Duration::from_secs(25);
 const INFORMERS: &str = "shared-informers";
 
 /// Restarts the controller manager behind a fault-injecting proxy.
-async fn proxy_controller_manager(cluster: &ControlPlane) -> Standin {
+async fn proxy_controller_manager(cluster: &ControlPlane) -> FakeApi {
     let file = cluster.kubeconfig(&User::Admin).await.unwrap();
     let (admin, context) = (
         Kubeconfig::read_from(&file).unwrap(),
@@ -29,11 +29,11 @@ async fn proxy_controller_manager(cluster: &ControlPlane) -> Standin {
     let admin = Config::from_custom_kubeconfig(admin, &context)
         .await
         .unwrap();
-    let lending = swimlet_standin::Options {
+    let lending = swimlet_fake_api::Options {
         lend_credentials: true,
-        ..swimlet_standin::Options::default()
+        ..swimlet_fake_api::Options::default()
     };
-    let proxy = Standin::in_front_of(admin, lending).await.unwrap();
+    let proxy = FakeApi::in_front_of(admin, lending).await.unwrap();
     let flag = format!("--master={}", proxy.url());
     let restarted = cluster.restart_controller_manager_with(&[flag]).await;
     restarted.unwrap();

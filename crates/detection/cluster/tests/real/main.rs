@@ -18,14 +18,13 @@ use k8s_openapi::api::events::v1::Event;
 use kube::api::{Api, ListParams, Patch, PatchParams, PostParams};
 use kube::{Client, Config};
 use serde_json::{Value, json};
-use swimlet_cluster::Mode;
-use swimlet_cluster::election::state::Timing;
+use swimlet_cluster::{Mode, Timing};
 use swimlet_fixtures::control_plane::{
     aggregator, apply, base, clients, clients_of, control_plane, make_pod,
 };
 use swimlet_fixtures::kube_client::{PATIENCE, Running, condition, config, decision, until};
+use swimlet_judge::{Input, WriteOutcome};
 use swimlet_rig::{AuditEvent, ControlPlane, User};
-use swimlet_verdict::{Input, WriteOutcome};
 
 /// Creates a realistic Node, with several conditions, images, labels and annotations.
 async fn make_node(admin: &Client, name: &str) {

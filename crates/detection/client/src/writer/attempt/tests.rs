@@ -1,11 +1,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use swimlet_verdict::Verdict;
+use swimlet_judge::Verdict;
 
 use super::*;
-use crate::writes::fixtures::{decision, fresh};
-use crate::writes::writer::schedule::Schedule;
+use crate::fixtures::{decision, fresh};
+use crate::writer::schedule::Schedule;
 
 const NOW: Now = Now {
     moment: Moment::ORIGIN,
@@ -67,7 +67,7 @@ fn no_call_is_made_without_leadership_or_for_a_live_node() {
     let start = |decision: &Decision, may_act| outcome(Step::start(decision, may_act));
     assert_eq!(start(&decision, false), Ok(WriteOutcome::Failed));
     decision.verdict = Verdict::Alive;
-    assert_eq!(start(&decision, true), Ok(WriteOutcome::Superseded));
+    assert_eq!(start(&decision, true), Ok(WriteOutcome::Withdrawn));
 }
 
 /// KEP-6371: a newer condition is never overwritten, and no patch is unconditional.
@@ -103,7 +103,7 @@ fn slow_reads_lost_leadership_and_a_withdrawal_stop_the_patch() {
         let now = Now { mode, ..NOW };
         let end = |now| outcome(after_lease(&begun, now, Ok(lease(1))));
         let moment = now.moment + Duration::from_secs(3);
-        assert_eq!(end(Now { moment, ..now }), Ok(WriteOutcome::Superseded));
+        assert_eq!(end(Now { moment, ..now }), Ok(WriteOutcome::Late));
         let may_act = false;
         assert_eq!(end(Now { may_act, ..now }), Ok(WriteOutcome::Failed));
         if mode == Mode::Observe {
@@ -112,7 +112,7 @@ fn slow_reads_lost_leadership_and_a_withdrawal_stop_the_patch() {
         let mut alive = decision();
         alive.verdict = Verdict::Alive;
         schedule.put(now.moment, alive).unwrap();
-        assert_eq!(end(now), Ok(WriteOutcome::Superseded));
+        assert_eq!(end(now), Ok(WriteOutcome::Withdrawn));
     }
 }
 

@@ -1,7 +1,7 @@
-use swimlet_verdict::{NodeRef, Verdict};
+use swimlet_judge::{NodeRef, Verdict};
 
 use super::*;
-use crate::writes::fixtures;
+use crate::fixtures;
 
 const START: Moment = Moment::from_micros(1_000_000);
 
@@ -98,7 +98,7 @@ fn a_decision_that_is_queued_too_long_is_returned_unwritten() {
     put(&mut schedule, later, "young");
     put(&mut schedule, later, "renewed");
     let due = schedule.due(later + Duration::from_millis(1), true);
-    assert_eq!(back(&due), [("old", WriteOutcome::Superseded)]);
+    assert_eq!(back(&due), [("old", WriteOutcome::Late)]);
     assert_eq!(schedule.stats.aged.load(Ordering::Relaxed), 1);
     assert_eq!(schedule.len(), WRITES_AT_ONCE + 2);
 }
@@ -217,7 +217,7 @@ fn a_frozen_process_or_lost_leadership_invalidates_every_decision() {
     let deposed = |schedule: &mut Schedule| schedule.due(START, false);
     type Case = (fn(&mut Schedule) -> Due, WriteOutcome);
     let cases: [Case; 2] = [
-        (stopped, WriteOutcome::Superseded),
+        (stopped, WriteOutcome::Late),
         (deposed, WriteOutcome::Failed),
     ];
     for (happens, outcome) in cases {
@@ -242,4 +242,18 @@ fn a_back_off_ends_without_leadership_too() {
     let due = schedule.due(until, false);
     assert_eq!(back(&due), [("a", WriteOutcome::Failed)]);
     assert_eq!(schedule.rests_until(), None);
+}
+
+#[test]
+fn replicas_do_not_wait_behind_the_marks_of_other_nodes() {
+    let mut schedule = schedule();
+    for index in 0..2 * WRITES_AT_ONCE {
+        put(&mut schedule, START, &format!("early-{index}"));
+    }
+    let for_replicas = Decision {
+        node_mark_in: Some(Duration::from_secs(37)),
+        ..decision("late", Verdict::Unreachable)
+    };
+    schedule.put(START, for_replicas).unwrap();
+    assert_eq!(begun(&schedule.due(START, true))[..2], ["late", "early-0"]);
 }

@@ -6,8 +6,8 @@ use swimlet_policy::NodeLivenessPolicy;
 
 use super::*;
 use crate::ElectionConfig;
-use crate::election::state::Timing;
 use crate::objects::pools::summarize;
+use swimlet_client::Timing;
 
 /// An API server that grants every verb but `patch`.
 fn read_only_client() -> kube::Client {
@@ -30,18 +30,13 @@ fn one_policy(mode: &str) -> Summaries {
 
 #[tokio::test(start_paused = true)]
 async fn an_enforce_policy_needs_the_permissions_of_enforce_mode_while_it_exists() {
-    let config = KubeClientConfig {
-        cluster: "test".parse().unwrap(),
-        mode: Mode::Observe,
-        election: ElectionConfig {
-            namespace: "swimlet-system".to_owned(),
-            lease: "swimlet-aggregator".to_owned(),
-            identity: "a".to_owned(),
-            timing: Timing::DEFAULT,
-        },
-        ca: None,
-        seed: 7,
+    let election = ElectionConfig {
+        namespace: "swimlet-system".to_owned(),
+        lease: "swimlet-aggregator".to_owned(),
+        identity: "a".to_owned(),
+        timing: Timing::DEFAULT,
     };
+    let config = KubeClientConfig::new("test".parse().unwrap(), Mode::Observe, election, 7);
     let (client, pools) = (read_only_client(), watch::Sender::new(None));
     let (result, latest) = watch::channel(None);
     let patches = ["patch nodes/status", "patch pods/status"];

@@ -19,43 +19,12 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use kube::client::{Body, ConfigExt};
 use kube::{Client, Config};
+use swimlet_client::{Race, SILENT_AFTER, TCP_RACE, TLS_RACE};
 use tokio::time::{Instant, sleep_until};
 use tower::{BoxError, Service, ServiceBuilder, ServiceExt};
 
-/// The TCP connects of one handshake. With those of all handshakes, they miss the one live server of
-/// three once in 17,000 times.
-pub const TCP_RACE: Race = Race {
-    attempts: 6,
-    gap: Duration::from_millis(100),
-    retries_failure: true,
-};
-/// The handshakes of one connection. They are few, because an overloaded server gets all of them.
-pub const TLS_RACE: Race = Race {
-    attempts: 4,
-    gap: Duration::from_millis(400),
-    retries_failure: false,
-};
-/// The time without a packet from the peer's kernel after which a connection fails. A busy API server
-/// does not delay those packets.
-pub const SILENT_AFTER: Duration = Duration::from_secs(5);
 /// The idle time before the first TCP keepalive probe, and between probes. Four in a row must be lost.
 const KEEPALIVE_EVERY: Duration = Duration::from_secs(1);
-
-/// How attempts to connect are staggered. The first that succeeds wins, and none is given up before that.
-#[derive(Clone, Copy, Debug)]
-pub struct Race {
-    attempts: u32,
-    gap: Duration,
-    /// Whether a failure starts the next attempt at once. Otherwise the race ends when none is left running.
-    retries_failure: bool,
-}
-
-impl Race {
-    /// Returns when each attempt starts while none has ended.
-    pub fn starts(self) -> impl Iterator<Item = Duration> {
-        (0..self.attempts).map(move |attempt| attempt * self.gap)
-    }
-}
 
 /// Builds a client with its own connection pool.
 pub(super) fn client(config: &Config) -> Result<Client, kube::Error> {

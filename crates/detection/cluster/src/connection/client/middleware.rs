@@ -21,7 +21,8 @@ use tokio::sync::{Semaphore, TryAcquireError};
 use tower::{BoxError, Service};
 
 use super::ClientStats;
-use crate::limits::RETRY_AFTER_MAX;
+use crate::connection::fault::without_credentials;
+use swimlet_client::RETRY_AFTER_MAX;
 
 pub(super) struct Middleware {
     inner: Client,
@@ -66,7 +67,7 @@ impl Service<Request<Body>> for Middleware {
                 stats: &stats,
                 code: None,
             };
-            let response = inner.send(request).await?;
+            let response = inner.send(request).await.map_err(without_credentials)?;
             let code = response.status();
             counter.code = Some(code);
             if code == StatusCode::TOO_MANY_REQUESTS || code.is_server_error() {

@@ -11,7 +11,6 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::FuturesUnordered;
@@ -22,6 +21,7 @@ use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, StreamBody};
 use kube::client::Body;
 use kube::{Client, Config};
+use swimlet_client::{FINISH_WITHIN, HUNG_AFTER};
 use swimlet_protocol::lock;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -29,11 +29,6 @@ use tower::{BoxError, Service};
 
 use super::connect;
 
-/// A request that is abandoned after this long without a response has hung. It is just below the
-/// shortest request timeout.
-pub const HUNG_AFTER: Duration = Duration::from_millis(2_500);
-/// The time that a write, or the rest of a watch event, gets on a connection that may be dead.
-pub const FINISH_WITHIN: Duration = Duration::from_secs(1);
 /// The most copies of one read in flight. One loss is reported twice: when it is suspected, and when it
 /// is confirmed.
 const READ_COPIES_MAX: usize = 3;

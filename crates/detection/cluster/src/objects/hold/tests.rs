@@ -54,5 +54,17 @@ fn expiry_and_reason_are_parsed_and_an_invalid_value_is_still_a_hold() {
     }
     assert_eq!(Hold::parse("false"), None);
     let endless = Hold::parse(&"x".repeat(100_000)).unwrap();
-    assert_eq!(endless.reason.len(), REASON_CHARS_MAX);
+    assert_eq!(endless.reason.len(), Hold::REASON_CHARS_MAX);
+}
+
+#[test]
+fn no_reason_changes_the_expiry_of_a_written_hold() {
+    let time = "2026-12-17T20:00:00Z";
+    for reason in ["disk swap", "false", "until it works", "12:30 swap", time] {
+        for until in [None, time.parse().ok()] {
+            let hold = Hold::parse(&Hold::value(until, reason)).unwrap();
+            assert_eq!(hold.reason.trim_matches('"'), reason);
+            assert_eq!((hold.until, hold.unreadable), (until, None), "{reason}");
+        }
+    }
 }

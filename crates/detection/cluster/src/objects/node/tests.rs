@@ -124,7 +124,7 @@ fn other_annotations_and_managed_fields_are_not_kept() {
 
 #[test]
 fn the_daemonset_excludes_every_agentless_label() {
-    let daemonset = include_str!("../../../../../daemonset/base/agent.yaml");
+    let daemonset = include_str!("../../../../../../daemonset/base/agent.yaml");
     for (label, _) in AGENTLESS_LABELS {
         assert!(daemonset.contains(&format!("- key: {label}\n")), "{label}");
     }

@@ -7,126 +7,76 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 
-use super::{GRACE_DEFAULT_MAX, GRACE_DEFAULT_MIN};
+use swimlet_client::{Controller, Detection, GRACE_DEFAULT_MIN, LivenessSource};
 
 const GRACE_FLAG: &str = "node-monitor-grace-period";
 /// The default `--node-monitor-grace-period` since Kubernetes 1.32.
 const GRACE_DEFAULT: Duration = Duration::from_secs(50);
 
-/// What is known of the controller managers' settings.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Controller {
-    /// `--node-monitor-grace-period`: the shortest, where they differ.
-    pub grace: Option<Duration>,
-    /// The value of `--node-liveness-source` (KEP-6371), if known.
-    pub source: Option<Source>,
+/// The slowest of these pods. Only all of them together can show the default.
+pub(super) fn detection_of(pods: &[Pod]) -> Option<Detection> {
+    let each = pods.iter().map(|pod| of_one(pod)?.detection());
+    let each: Vec<_> = each.collect();
+    let slowest = each.iter().copied().max()??;
+    (slowest > Detection::Default || !each.contains(&None)).then_some(slowest)
 }
 
-/// The component that detects node failures, as set by `--node-liveness-source` (KEP-6371).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Source {
-    /// The node lifecycle controller.
-    Kubelet,
-    /// An external detector, such as swimlet.
-    External,
+/// Derives the combined settings from these pods' command lines. If any cannot be parsed,
+/// nothing is known, so that the least cautious setting is not assumed for all.
+#[must_use]
+pub fn controller_of(pods: &[Pod]) -> Controller {
+    let each: Option<Vec<Controller>> = pods.iter().map(of_one).collect();
+    let each = each.unwrap_or_default();
+    let external = !each.is_empty()
+        && each
+            .iter()
+            .all(|one| one.source == Some(LivenessSource::External));
+    let kubelet = !each.is_empty() && !external;
+    Controller {
+        grace: each.iter().filter_map(|one| one.grace).min(),
+        source: external
+            .then_some(LivenessSource::External)
+            .or(kubelet.then_some(LivenessSource::Kubelet)),
+    }
 }
 
-/// How fast a controller manager's flags let it detect a failed node. Of several, the slowest counts,
-/// because any of them may lead.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
-pub enum Detection {
-    /// Within about a minute.
-    Default,
-    /// After a longer grace period.
-    Slow,
-    /// Never, because it leaves that to an external detector.
-    Off,
+fn of_one(pod: &Pod) -> Option<Controller> {
+    let containers = &pod.spec.as_ref()?.containers;
+    let args: Vec<&str> = containers
+        .iter()
+        .flat_map(|container| container.command.iter().chain(&container.args).flatten())
+        .map(String::as_str)
+        .collect();
+    args.iter()
+        .any(|arg| arg.ends_with("kube-controller-manager"))
+        .then_some(())?;
+    let mut controller = controller_of_arguments(&args)?;
+    let mut images = containers
+        .iter()
+        .filter_map(|container| container.image.as_deref());
+    if flag(&args, GRACE_FLAG).is_none() && images.any(is_before_1_32) {
+        controller.grace = Some(GRACE_DEFAULT_MIN);
+    }
+    Some(controller)
 }
 
-impl Detection {
-    /// Returns the detection by the node lifecycle controller with this grace period.
-    #[must_use]
-    pub fn with_grace(grace: Duration) -> Self {
-        if grace <= GRACE_DEFAULT_MAX {
-            Self::Default
+/// Derives the settings from one controller manager's arguments; `None` if they cannot be
+/// parsed.
+#[must_use]
+pub fn controller_of_arguments(args: &[&str]) -> Option<Controller> {
+    let grace = match flag(args, GRACE_FLAG) {
+        None => GRACE_DEFAULT,
+        Some(text) => go_duration(text)?,
+    };
+    let external = flag(args, "node-liveness-source") == Some("external");
+    Some(Controller {
+        grace: Some(grace),
+        source: Some(if external {
+            LivenessSource::External
         } else {
-            Self::Slow
-        }
-    }
-
-    /// The slowest of these pods. Only all of them together can show the default.
-    pub(super) fn of(pods: &[Pod]) -> Option<Self> {
-        let each = pods.iter().map(|pod| Controller::of_one(pod)?.detection());
-        let each: Vec<_> = each.collect();
-        let slowest = each.iter().copied().max()??;
-        (slowest > Self::Default || !each.contains(&None)).then_some(slowest)
-    }
-}
-
-impl Controller {
-    pub(super) fn detection(self) -> Option<Detection> {
-        match self.source {
-            Some(Source::External) => Some(Detection::Off),
-            _ => self.grace.map(Detection::with_grace),
-        }
-    }
-
-    /// Derives the combined settings from these pods' command lines. If any cannot be parsed,
-    /// nothing is known, so that the least cautious setting is not assumed for all.
-    #[must_use]
-    pub fn of(pods: &[Pod]) -> Self {
-        let each: Option<Vec<Self>> = pods.iter().map(Self::of_one).collect();
-        let each = each.unwrap_or_default();
-        let external =
-            !each.is_empty() && each.iter().all(|one| one.source == Some(Source::External));
-        let kubelet = !each.is_empty() && !external;
-        Self {
-            grace: each.iter().filter_map(|one| one.grace).min(),
-            source: external
-                .then_some(Source::External)
-                .or(kubelet.then_some(Source::Kubelet)),
-        }
-    }
-
-    fn of_one(pod: &Pod) -> Option<Self> {
-        let containers = &pod.spec.as_ref()?.containers;
-        let args: Vec<&str> = containers
-            .iter()
-            .flat_map(|container| container.command.iter().chain(&container.args).flatten())
-            .map(String::as_str)
-            .collect();
-        args.iter()
-            .any(|arg| arg.ends_with("kube-controller-manager"))
-            .then_some(())?;
-        let mut controller = Self::of_arguments(&args)?;
-        let mut images = containers
-            .iter()
-            .filter_map(|container| container.image.as_deref());
-        if flag(&args, GRACE_FLAG).is_none() && images.any(is_before_1_32) {
-            controller.grace = Some(GRACE_DEFAULT_MIN);
-        }
-        Some(controller)
-    }
-
-    /// Derives the settings from one controller manager's arguments; `None` if they cannot be
-    /// parsed.
-    #[must_use]
-    pub fn of_arguments(args: &[&str]) -> Option<Self> {
-        let grace = match flag(args, GRACE_FLAG) {
-            None => GRACE_DEFAULT,
-            Some(text) => go_duration(text)?,
-        };
-        let external = flag(args, "node-liveness-source") == Some("external");
-        Some(Self {
-            grace: Some(grace),
-            source: Some(if external {
-                Source::External
-            } else {
-                Source::Kubelet
-            }),
-        })
-    }
+            LivenessSource::Kubelet
+        }),
+    })
 }
 
 /// Returns whether the image's tag names a Kubernetes release before 1.32.
@@ -183,25 +133,25 @@ mod tests {
         ]);
         let odd = pod(&["kube-controller-manager", "--node-monitor-grace-period=ten"]);
         let wrapped = pod(&["sh", "-c", "exec something"]);
-        let grace = |pods: &[Pod]| Controller::of(pods).grace.map(|grace| grace.as_secs());
+        let grace = |pods: &[Pod]| controller_of(pods).grace.map(|grace| grace.as_secs());
         assert_eq!(grace(std::slice::from_ref(&relaxed)), Some(600));
         assert_eq!(grace(&[relaxed.clone(), default]), Some(50));
         assert_eq!(grace(&[relaxed.clone(), apart]), Some(90));
         assert_eq!(grace(&[relaxed.clone(), odd]), None);
         assert_eq!(grace(&[relaxed, wrapped]), None);
-        assert_eq!(Controller::of(&[]), Controller::default());
+        assert_eq!(controller_of(&[]), Controller::default());
     }
 
     #[test]
     fn the_source_is_external_only_if_every_controller_manager_says_so() {
         let external = pod(&["kube-controller-manager", "--node-liveness-source=external"]);
         let usual = pod(&["kube-controller-manager"]);
-        let source = |pods: &[Pod]| Controller::of(pods).source;
+        let source = |pods: &[Pod]| controller_of(pods).source;
         assert_eq!(
             source(std::slice::from_ref(&external)),
-            Some(Source::External)
+            Some(LivenessSource::External)
         );
-        assert_eq!(source(&[external, usual]), Some(Source::Kubelet));
+        assert_eq!(source(&[external, usual]), Some(LivenessSource::Kubelet));
     }
 
     #[test]
@@ -210,12 +160,12 @@ mod tests {
         let slow = pod(&["kube-controller-manager", "--node-monitor-grace-period=3m"]);
         let external = pod(&["kube-controller-manager", "--node-liveness-source=external"]);
         let wrapped = pod(&["sh", "-c", "exec something"]);
-        let of = |pods: [&Pod; 2]| Detection::of(&pods.map(Pod::clone));
+        let of = |pods: [&Pod; 2]| detection_of(&pods.map(Pod::clone));
         assert_eq!(of([&default, &default]), Some(Detection::Default));
         assert_eq!(of([&default, &slow]), Some(Detection::Slow));
         assert_eq!(of([&external, &wrapped]), Some(Detection::Off));
         assert_eq!(of([&default, &wrapped]), None);
-        assert_eq!(Detection::of(&[]), None);
+        assert_eq!(detection_of(&[]), None);
     }
 
     #[test]
@@ -224,7 +174,7 @@ mod tests {
             let mut pod = pod(&["kube-controller-manager"]);
             let image = format!("registry.example:5000/kube-controller-manager:{tag}");
             pod.spec.as_mut().unwrap().containers[0].image = Some(image);
-            let grace = Controller::of(&[pod]).grace;
+            let grace = controller_of(&[pod]).grace;
             assert_eq!(grace, Some(Duration::from_secs(seconds)), "{tag}");
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 
-use swimlet_verdict::NodeRef;
+use swimlet_judge::NodeRef;
 
 use super::{NodeStore, lock};
 

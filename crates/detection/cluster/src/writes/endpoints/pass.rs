@@ -16,10 +16,9 @@ use tokio::time::Instant;
 use super::rules::{Action, MANAGED_BY_THE_CONTROLLER, Service, Slice};
 use crate::FIELD_MANAGER;
 use crate::connection::fault::{self, Fault};
-use crate::limits::ENDPOINT_REQUESTS_AT_ONCE;
 use crate::writes::context::MarkContext;
-use crate::writes::pods::machine::{NODE_READ_AGE_MAX, Outage};
 use crate::writes::pods::{PodStats, mark};
+use swimlet_client::{ENDPOINT_REQUESTS_AT_ONCE, NODE_READ_AGE_MAX, Outage};
 
 /// The timeout for one call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -99,7 +98,7 @@ struct PodCondition {
 
 /// Returns whether this aggregator may patch the Node's endpoints right now.
 pub(super) fn may_mark(context: &MarkContext, outage: &Outage) -> bool {
-    context.query_pod_marks(|marks, now| marks.may_mark_endpoints(now, outage))
+    context.query_pod_marks(|marks, now| marks.may_mark(now, outage))
 }
 
 /// Returns whether a Node of this name exists, is not Unknown, and its pods are not being marked.

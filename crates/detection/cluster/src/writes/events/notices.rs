@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::ObjectReference;
+use swimlet_judge::{Brake, Notice, Rule};
 use swimlet_protocol::NodeName;
-use swimlet_verdict::{Brake, Notice, Rule};
 use tokio::sync::watch;
 
 use super::{EventContent, EventSink};
@@ -199,7 +199,6 @@ fn suppressed(rule: Rule) -> EventContent {
         }
         Rule::Hold => "it has the swimlet.dev/hold annotation",
         Rule::Paused => "writes are paused by the swimlet.dev/pause annotation",
-        Rule::BeingRemoved => "it is being removed",
         Rule::Overtaken => "newer evidence cancelled the decision",
         _ => "a safety rule applies",
     };

@@ -7,8 +7,8 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Api;
 use serde_json::json;
+use swimlet_judge::NodeRef;
 use swimlet_protocol::{NodeName, lock};
-use swimlet_verdict::NodeRef;
 use tokio::time::sleep;
 
 use super::{CONDITION, PodNetwork, Problem};

@@ -9,9 +9,9 @@ use serde::de::IgnoredAny;
 use swimlet_protocol::{NodeName, lock};
 
 use super::PodNetwork;
-use crate::limits::NODES_MAX;
 use crate::tasks::context::Context;
 use crate::watches::list_watch::{Collection, Event, ListWatch, Watched};
+use swimlet_client::NODES_MAX;
 
 /// The selector of the probe DaemonSet.
 const PROBES: &str = "app.kubernetes.io/name=swimlet,app.kubernetes.io/component=network-probe";

@@ -8,14 +8,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use kube::Client;
-use swimlet_verdict::NodeRef;
+use swimlet_judge::NodeRef;
 
 use super::PodStats;
-use super::machine::{NODE_READ_AGE_MAX, Outage, PassEnd};
 use super::mark::{Pass, outage_of, ready_pods};
 use crate::connection::fault::Fault;
-use crate::limits::NODES_MAX;
 use crate::watches::list_watch::Collection;
+use swimlet_client::{NODE_READ_AGE_MAX, NODES_MAX, Outage, PassEnd};
 
 /// Nodes per page: about 10 MB with their image lists.
 const PAGE: u16 = 250;

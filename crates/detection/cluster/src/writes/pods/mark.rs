@@ -11,12 +11,13 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::api::{Api, ListParams, Patch, PatchParams, VersionMatch};
 use kube::{Client, Resource, ResourceExt};
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::json;
+use swimlet_judge::LeaseRead;
 use swimlet_protocol::lock;
-use swimlet_verdict::LeaseRead;
 use tokio::time::Instant;
 
-use super::machine::{Check, MarkedPod, NODE_READ_AGE_MAX, Outage, PassEnd};
+use super::replicas::{self, Leaves};
 use super::{PODS_AT_ONCE, PodStats};
 use crate::FIELD_MANAGER;
 use crate::connection::fault::{self, Fault};
@@ -24,7 +25,7 @@ use crate::objects::lease::{self, NODE_LEASE_NAMESPACE};
 use crate::objects::node::{NodeView, slim_metadata};
 use crate::writes::context::MarkContext;
 use crate::writes::events::EventContent;
-use crate::writes::staleness;
+use swimlet_client::{MarkedPod, NODE_READ_AGE_MAX, Outage, PassEnd, PodCheck, renewed};
 
 /// The timeout for one call.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -47,7 +48,7 @@ pub(crate) struct Pass<'a> {
 #[resource(inherit = Pod)]
 pub(super) struct PodView {
     #[serde(default, deserialize_with = "slim_metadata")]
-    metadata: ObjectMeta,
+    pub(super) metadata: ObjectMeta,
     #[serde(default)]
     spec: PodSpecView,
     #[serde(default)]
@@ -55,10 +56,18 @@ pub(super) struct PodView {
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[serde(rename_all = "camelCase", default)]
 struct PodSpecView {
-    #[serde(default)]
     node_name: String,
+    volumes: Vec<VolumeView>,
+    readiness_gates: Vec<IgnoredAny>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct VolumeView {
+    persistent_volume_claim: Option<IgnoredAny>,
+    ephemeral: Option<IgnoredAny>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -99,7 +108,7 @@ pub(super) async fn ready_pods(
 ) -> Result<Vec<PodView>, Fault> {
     // One unpaged list from the watch cache. For a consistent or paged list, Kubernetes 1.30 and
     // servers with an older etcd read every pod of the cluster. A stale list is safe: its pods were
-    // Ready before the node failed, a restore causes a second list, and each patch has a
+    // Ready before the node failed, a marked Node's are listed again, and each patch has a
     // resourceVersion precondition. Finished pods are excluded because they can be many and are
     // never Ready.
     let params = ListParams::default()
@@ -137,17 +146,32 @@ impl<'a> Pass<'a> {
     pub(super) async fn run(&self) -> Result<PassEnd, Fault> {
         let may_write = self.may_write();
         let mut pods = ready_pods(self.client, self.outage, self.stats).await?;
+        let Some(context) = self.aggregator else {
+            return self.mark_all(pods).await;
+        };
+        let marks = &context.pod_marks;
+        let is_listed = |marked: &MarkedPod| {
+            let name = (Some(&marked.namespace), Some(&marked.name));
+            (pods.iter())
+                .any(|pod| (pod.metadata.namespace.as_ref(), pod.metadata.name.as_ref()) == name)
+        };
+        marks.lock().forget_marks(&self.outage.node, is_listed);
         pods.retain(|pod| !self.waits(pod));
+        let are_reverted =
+            marks.update(|marks, now| marks.found_ready_pods(now, self.outage, pods.len()));
         if pods.is_empty() {
             return Ok(PassEnd::Done(0));
         }
-        if let Some(aggregator) = self.aggregator {
-            aggregator.pod_marks.lock().found_ready_pods(self.outage);
+        if !may_write || are_reverted {
+            return Ok(PassEnd::Blocked);
         }
-        if may_write {
-            self.mark_all(pods).await
-        } else {
-            Ok(PassEnd::Blocked)
+        if !self.outage.is_pods_only() {
+            return self.mark_all(pods).await;
+        }
+        let (replicas, fault) = marks.workloads.replicas(context, self.outage, pods).await;
+        match (self.mark_all(replicas).await?, fault) {
+            (PassEnd::Done(_), Some(fault)) => Err(fault),
+            (end, _) => Ok(end),
         }
     }
 
@@ -157,12 +181,9 @@ impl<'a> Pass<'a> {
         })
     }
 
-    /// Returns whether the pod is left for the pass that follows the Node's mark.
+    /// Returns whether the pod is left for the pass that follows the Node's mark, whatever its workload.
     fn waits(&self, pod: &PodView) -> bool {
-        let waits = |aggregator: &MarkContext| {
-            let selectors = lock(&aggregator.pod_marks.selectors);
-            selectors.waits(pod.labels(), pod.annotations())
-        };
+        let waits = |context| pod.leaves(context) == Leaves::WithNode;
         self.outage.is_pods_only() && self.aggregator.is_some_and(waits)
     }
 
@@ -181,7 +202,12 @@ impl<'a> Pass<'a> {
                 .buffer_unordered(PODS_AT_ONCE);
             while let Some(result) = results.next().await {
                 match result {
-                    Ok(PodResult::Marked) => marked += 1,
+                    Ok(PodResult::Marked) => {
+                        marked += 1;
+                        if let (1, Some(context)) = (marked, self.aggregator) {
+                            context.pod_marks.changes.push(&self.outage.node, false);
+                        }
+                    }
                     Ok(PodResult::NothingToMark) => {}
                     Ok(PodResult::Interrupted) => return Ok(PassEnd::Interrupted),
                     Ok(PodResult::NeedsNodeRead(pod)) => late.push(*pod),
@@ -226,20 +252,13 @@ impl<'a> Pass<'a> {
         let Some(context) = self.aggregator else {
             return Ok(outage_of(view).as_ref() == Some(self.outage));
         };
-        let (store, node) = (&context.store, &self.outage.node);
+        let store = &context.store;
         let mode = store.mode_of(store.resolve(view.labels()).as_ref());
         let live = view.seen(&context.cluster);
-        match live.map_or(Check::Failed, |live| self.outage.check(&live, mode)) {
-            Check::Failed => Ok(false),
-            Check::ReadLease(decision) if decision.evidence.lease.is_some() => {
-                Ok(!staleness::renewed(&self.read_lease().await?, decision))
-            }
-            Check::Passed if context.pod_marks.lock().needs_lease_read(node) => {
-                let read = self.read_lease().await?;
-                let pod_marks = &context.pod_marks;
-                Ok(!pod_marks.update(|marks, now| marks.lease_read(now, node, read)))
-            }
-            Check::ReadLease(_) | Check::Passed => Ok(true),
+        match live.map_or(PodCheck::Failed, |live| self.outage.check(&live, mode)) {
+            PodCheck::Failed => Ok(false),
+            PodCheck::ReadLease(decision) => Ok(!renewed(&self.read_lease().await?, decision)),
+            PodCheck::Passed => Ok(true),
         }
     }
 
@@ -312,28 +331,45 @@ impl<'a> Pass<'a> {
             return;
         };
         (context.events).pod(before.reference(), EventContent::pod_marked());
-        let mut conditions = before.status.conditions.iter();
-        let ready = conditions.find(|condition| condition.kind == "Ready");
+        let boot_id = context.store.boot_id(&self.outage.node);
         // An empty resourceVersion would be no precondition.
-        let version = after.metadata.resource_version;
-        if let Some(ready) = ready.filter(|ready| ready.status == "True")
-            && let Some(version) = version.filter(|version| !version.is_empty())
-            && let Some(boot_id) = context.store.boot_id(&self.outage.node)
-            && before.metadata.deletion_timestamp.is_none()
-        {
-            let pod = MarkedPod {
-                namespace: before.namespace().unwrap_or_default(),
-                name: before.name_any(),
-                version,
-                ready_since: ready.last_transition_time.clone(),
-                boot_id,
-            };
-            context.pod_marks.lock().pod_marked(&self.outage.node, pod);
-        }
+        let version = (after.metadata.resource_version).filter(|version| !version.is_empty());
+        let restorable = before.serving().zip(version).zip(boot_id);
+        let pod = restorable.map(|((ready, version), boot_id)| MarkedPod {
+            namespace: before.namespace().unwrap_or_default(),
+            name: before.name_any(),
+            version,
+            ready_since: ready.last_transition_time.clone(),
+            boot_id,
+        });
+        context.pod_marks.lock().pod_marked(self.outage, pod);
     }
 }
 
 impl PodView {
+    /// Returns its node, if the pod is Ready and not being deleted.
+    pub(super) fn serves_on(&self) -> Option<&str> {
+        self.serving().map(|_| self.spec.node_name.as_str())
+    }
+
+    fn serving(&self) -> Option<&PodConditionView> {
+        let mut conditions = self.status.conditions.iter();
+        let ready = conditions.find(|ready| ready.kind == "Ready" && ready.status == "True");
+        ready.filter(|_| self.metadata.deletion_timestamp.is_none())
+    }
+
+    pub(super) fn leaves(&self, context: &MarkContext) -> Leaves<'_> {
+        let has_claim = (self.spec.volumes.iter()).any(|volume| {
+            volume
+                .persistent_volume_claim
+                .or(volume.ephemeral)
+                .is_some()
+        });
+        let has_gate = !self.spec.readiness_gates.is_empty();
+        let selectors = lock(&context.pod_marks.selectors);
+        replicas::leaves(&self.metadata, has_claim || has_gate, &selectors)
+    }
+
     /// Returns whether the pod is on the failed Node, and has a Ready condition that is not False.
     fn needs_mark(&self, outage: &Outage) -> bool {
         self.spec.node_name == outage.node.name.as_str()

@@ -1,6 +1,7 @@
 //! The calls that restore the pods of one Node.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures::{StreamExt, stream};
 use jiff::{SignedDuration, Timestamp};
@@ -9,20 +10,21 @@ use serde_json::json;
 use swimlet_policy::{NodeFence, NodeFenceStatus, Phase};
 use tokio::time::Instant;
 
-use super::PODS_AT_ONCE;
-use super::machine::{MarkedPod, NODE_READ_AGE_MAX, Restore};
 use super::mark::{CALL_TIMEOUT, PodView};
+use super::{PODS_AT_ONCE, PodStats};
 use crate::FIELD_MANAGER;
 use crate::connection::fault::{self, Fault};
 use crate::objects::node::NodeView;
 use crate::writes::context::MarkContext;
+use crate::writes::events::EventContent;
+use swimlet_client::{MarkedPod, NODE_READ_AGE_MAX, Restore};
 
 /// A fence that began to act this recently may belong to the same failure. A sign of life aborts it,
 /// but cannot recall its command. The margin beyond the failure's 40 s is for the fencer's clock.
 const FENCE_COUNTS_FOR: SignedDuration = SignedDuration::from_mins(5);
 
-/// Restores the pods, and reports the end to the machine and the log.
-pub(super) async fn run(context: Arc<MarkContext>, mut restore: Restore) {
+/// Restores the pods, and reports the end to the machine, the counters, the log and an Event.
+pub(super) async fn run(context: Arc<MarkContext>, stats: Arc<PodStats>, mut restore: Restore) {
     let (restored, fault) = match check(&context, &mut restore).await {
         Ok(checked) => restore_pods(&context, &mut restore, checked).await,
         Err(fault) => (0, Some(fault)),
@@ -30,6 +32,9 @@ pub(super) async fn run(context: Arc<MarkContext>, mut restore: Restore) {
     let node = &restore.node;
     if restored > 0 {
         tracing::info!(%node, pods = restored, "restored pods to Ready after a brief outage");
+        stats.restored.fetch_add(restored as u64, Ordering::Relaxed);
+        context.pod_marks.changes.push(node, true);
+        context.events.node(node, EventContent::restored(restored));
     }
     match &fault {
         Some(error) if error.is_passing() => {

@@ -3,14 +3,15 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use swimlet_protocol::{Moment, lock};
-use swimlet_verdict::{NodeRef, Verdict};
 use tokio::sync::Notify;
 
-use super::machine::{PodMarks, SPARED_FOR};
+use super::changes::Changes;
+use super::workloads::Workloads;
 use crate::objects::pod_selectors::PodSelectors;
 use crate::tasks::clock::Clock;
 use crate::watches::store::{Change, NodeStore};
 use crate::writes::endpoint_queue::EndpointQueue;
+use swimlet_client::PodMarks;
 
 /// What the pod marker shares with the writer, the endpoint marker and the handle.
 pub(crate) struct SharedMarks {
@@ -20,7 +21,9 @@ pub(crate) struct SharedMarks {
     pub(crate) clock: Clock,
     /// Selects the pods that wait for their Node. Set before the tasks run.
     pub(crate) selectors: Mutex<PodSelectors>,
+    pub(super) workloads: Workloads,
     pub(crate) endpoints: EndpointQueue,
+    pub(crate) changes: Changes,
 }
 
 impl SharedMarks {
@@ -31,7 +34,9 @@ impl SharedMarks {
             changed: Notify::new(),
             clock: Clock::new(),
             selectors: Mutex::default(),
+            workloads: Workloads::default(),
             endpoints: EndpointQueue::default(),
+            changes: Changes::default(),
         });
         let subscriber = Arc::clone(&shared);
         store.subscribe(move |change| {
@@ -52,15 +57,5 @@ impl SharedMarks {
         let result = input(&mut self.lock(), self.clock.now());
         self.changed.notify_one();
         result
-    }
-
-    pub(crate) fn verdict_reached(&self, node: &NodeRef, verdict: Verdict) {
-        if self.update(|marks, now| marks.verdict_reached(now, node, verdict)) {
-            tracing::info!(
-                node = %node.name,
-                wait_s = SPARED_FOR.as_secs(),
-                "the node's agent answers again; waiting for its kubelet before marking more pods",
-            );
-        }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Every aggregator watches, so a failure costs no further request, and a new leader knows the pods
 //! from the start. While they are unknown, every Node's mark is delayed. That is safe, and the pod
-//! marker still marks the pods that do not wait.
+//! marker still marks replicas. Where every delay is long enough anyway, nothing is watched.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,18 +11,19 @@ use std::time::Duration;
 use futures::{StreamExt, stream};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::Deserialize;
+use swimlet_judge::{WAITING_POD_DELAY, WaitingPods};
 use swimlet_protocol::{Backoff, NodeName};
-use swimlet_verdict::WaitingPods;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use super::PodSelectors;
 use crate::connection::fault::Fault;
-use crate::limits::NODES_MAX;
 use crate::objects::node::slim_metadata;
 use crate::objects::pod_selectors::is_exempt;
+use crate::objects::pools::Summaries;
 use crate::tasks::context::Context;
 use crate::watches::list_watch::{Collection, Event, ListWatch, Watched};
+use crate::watches::policy_watch::SharedPolicies;
+use swimlet_client::NODES_MAX;
 
 /// How long the known pods count after a watch last worked. It outlasts a quiet watch (30 s) whose
 /// connection then goes silent (35 s), and the retry.
@@ -74,15 +75,42 @@ struct Pods {
     has_overflowed: bool,
 }
 
-/// Keeps `published` current. Never returns.
+/// Keeps `published` current while some node may have a shorter delay than such a pod gives it. Never returns.
 pub(crate) async fn run(
     context: Arc<Context>,
-    selectors: PodSelectors,
+    policies: Arc<SharedPolicies>,
     published: watch::Sender<Arc<WaitingPods>>,
 ) {
-    let watches = selectors.iter().enumerate().map(|(index, selector)| {
-        // The setting is read once, and lasts as long as the process.
-        let selector: &str = selector.to_string().leak();
+    // The setting is read once, and lasts as long as the process.
+    let selectors = Vec::from_iter(
+        context
+            .config
+            .pod_selectors
+            .iter()
+            .map(|it| &*it.to_string().leak()),
+    );
+    let default = context.config.node_mark_delay;
+    let is_needed = |pools: &Summaries| {
+        let own = pools.iter().flat_map(|pools| pools.iter());
+        let mut delays = own.filter_map(|pool| pool.node_mark_delay).chain([default]);
+        delays.any(|delay| delay < WAITING_POD_DELAY)
+    };
+    let mut pools = policies.pools.subscribe();
+    while pools.wait_for(is_needed).await.is_ok() {
+        tokio::select! {
+            () = follow(&context, &selectors, &published) => {}
+            _ = pools.wait_for(|pools| !is_needed(pools)) => {}
+        }
+        published.send_replace(Arc::new(WaitingPods::Unknown));
+    }
+}
+
+async fn follow(
+    context: &Context,
+    selectors: &[&'static str],
+    published: &watch::Sender<Arc<WaitingPods>>,
+) {
+    let watches = selectors.iter().enumerate().map(|(index, &selector)| {
         let pods = Collection::new(&context.clients.main, "/api/v1/pods", Some(selector));
         let seed = context.seed(100 + index as u64);
         let forbidden = Backoff::new(FORBIDDEN_RETRY_MIN, FORBIDDEN_RETRY_MAX, seed);

@@ -1,4 +1,4 @@
-//! The API calls, logs and Events of one write attempt. [`super::machine`] makes the decisions.
+//! The API calls, logs and Events of one write attempt. [`swimlet_client::writer::attempt`] makes the decisions.
 
 use std::time::Duration;
 
@@ -7,10 +7,8 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Api;
 use serde_json::json;
-use swimlet_verdict::{NodeRef, NodeSeen, Verdict, WriteOutcome};
+use swimlet_judge::{NodeRef, NodeSeen, WriteOutcome};
 
-use super::machine::{self, End, Now, Step, Stored};
-use super::schedule::Begun;
 use crate::Mode;
 use crate::connection::fault::{self, Fault};
 use crate::objects::lease::{self, NODE_LEASE_NAMESPACE};
@@ -21,6 +19,7 @@ use crate::watches::list_watch::Watched;
 use crate::writes::context::MarkContext;
 use crate::writes::events::EventContent;
 use crate::writes::node_condition;
+use swimlet_client::{Begun, Step, Stored, WriteEnd, WriteNow};
 
 /// Runs one attempt to its end.
 ///
@@ -35,11 +34,11 @@ pub(super) async fn attempt(
     let nodes: Api<NodeView> = Api::all(context.client.clone());
     let leases: Api<Lease> = Api::namespaced(context.client.clone(), NODE_LEASE_NAMESPACE);
     let mut labels = Labels::new();
-    let now = || Now {
+    let now = || WriteNow {
         moment: clock.now(),
         wall_us: Timestamp::now().as_microsecond(),
         may_act: context.authority.may_act(),
-        mode: context.store.mode_of(begun.policy.as_ref()),
+        mode: context.store.mode_of(begun.decision.policy.as_ref()),
     };
     let mut next = Step::start(&begun.decision, context.authority.may_act());
     loop {
@@ -57,10 +56,10 @@ pub(super) async fn attempt(
                 let read = read.map(|lease| lease::renewed(&lease, None));
                 step.answer(begun, now(), read)
             }
-            Step::Patch(_) | Step::Done(End::WouldWrite(_) | End::PodsOnly(_))
-                if context.store.resolve(&labels) != begun.policy =>
+            Step::Patch(_) | Step::Done(WriteEnd::WouldWrite(_) | WriteEnd::PodsOnly(_))
+                if context.store.resolve(&labels) != begun.decision.policy =>
             {
-                Step::Done(End::NotWritten(WriteOutcome::Superseded))
+                Step::Done(WriteEnd::NotWritten(WriteOutcome::Superseded))
             }
             Step::Patch(step) => {
                 let response = patch(&nodes, node, &step, deadlines.patch_call).await;
@@ -93,7 +92,7 @@ fn summarize(context: &MarkContext, view: &NodeView) -> Result<(NodeSeen, Option
 async fn patch(
     nodes: &Api<NodeView>,
     node: &NodeRef,
-    step: &machine::Patch<String>,
+    step: &swimlet_client::Patch<String>,
     timeout: Duration,
 ) -> Result<(), Fault> {
     let transition = Timestamp::from_microsecond(step.condition.transition_us)
@@ -120,11 +119,11 @@ fn stored(view: &NodeView) -> Option<Stored<'_>> {
 }
 
 /// Logs a write, records its Event and passes the Node to the pod marker.
-fn record_outcome(context: &MarkContext, begun: &Begun, end: &End) {
+fn record_outcome(context: &MarkContext, begun: &Begun, end: &WriteEnd) {
     let (node, episode) = (&begun.decision.node, begun.decision.episode);
     let name = node.name.as_str();
     match end {
-        End::WouldWrite(unknown) => {
+        WriteEnd::WouldWrite(unknown) => {
             let (reason, message) = (unknown.reason, &unknown.message);
             tracing::info!(
                 node = name,
@@ -134,7 +133,7 @@ fn record_outcome(context: &MarkContext, begun: &Begun, end: &End) {
             let note = EventContent::would_write(reason, message);
             context.events.node(node, note);
         }
-        End::Written(unknown, despite) => {
+        WriteEnd::Written(unknown, despite) => {
             let (reason, message) = (unknown.reason, &unknown.message);
             if let Some(fault) = despite {
                 tracing::warn!(
@@ -149,15 +148,11 @@ fn record_outcome(context: &MarkContext, begun: &Begun, end: &End) {
             );
             let transition = Some(unknown.transition_us);
             (context.pod_marks).update(|marks, now| marks.node_marked(now, node, transition));
-            if begun.is_found_alive() {
-                // The node's agent answered while the patch was in flight.
-                context.pod_marks.verdict_reached(node, Verdict::Alive);
-            }
             let note = EventContent::marked(reason, message);
             context.events.node(node, note);
         }
-        End::PodsOnly(mode) => record_pods_only(context, begun, *mode),
-        End::NotWritten(_) | End::Fault(_) => {}
+        WriteEnd::PodsOnly(mode) => record_pods_only(context, begun, *mode),
+        WriteEnd::NotWritten(_) | WriteEnd::Fault(_) => {}
     }
 }
 
@@ -175,12 +170,16 @@ fn record_pods_only(context: &MarkContext, begun: &Begun, mode: Mode) {
             tracing::info!(
                 node,
                 episode,
-                "observe mode: would mark the node's pods NotReady: {message}"
+                "observe mode: would mark the node's replicas NotReady: {message}"
             );
             EventContent::would_mark_pods(&message)
         }
         Mode::Enforce => {
-            tracing::warn!(node, episode, "marking the node's pods NotReady: {message}");
+            tracing::warn!(
+                node,
+                episode,
+                "marking the node's replicas NotReady: {message}"
+            );
             // Read under the lock, so that a later withdrawal finds the outage.
             (context.pod_marks)
                 .update(|marks, now| marks.pods_only(now, decision, begun.is_withdrawn()));

@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
+use swimlet_judge::WriteOutcome;
 use swimlet_protocol::NodeName;
-use swimlet_verdict::WriteOutcome;
 
 use crate::connection::fault::Fault;
 

@@ -5,15 +5,14 @@
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use swimlet_judge::Decision;
 use swimlet_protocol::lock;
-use swimlet_verdict::Decision;
 use tokio::sync::Notify;
 
 use super::WriterStats;
-use super::deadlines::Deadlines;
 use super::failures::Failures;
-use super::schedule::{Schedule, Submission};
 use crate::tasks::clock::Clock;
+use swimlet_client::{Deadlines, Schedule};
 
 /// The shared schedule, and a notification for the writer's task.
 #[derive(Debug)]
@@ -45,12 +44,12 @@ impl Queue {
     ///
     /// # Errors
     /// Returns the decision if the queue is full.
-    pub(crate) fn put(&self, submission: Submission) -> Result<(), Box<Decision>> {
+    pub(crate) fn put(&self, decision: Decision) -> Result<(), Box<Decision>> {
         let now = self.clock.now();
-        if submission.decision.verdict.reason().is_none() {
-            self.failures().forget(&submission.decision.node.name);
+        if decision.verdict.reason().is_none() {
+            self.failures().forget(&decision.node.name);
         }
-        self.schedule().submit(now, submission)?;
+        self.schedule().put(now, decision)?;
         self.changed.notify_one();
         Ok(())
     }

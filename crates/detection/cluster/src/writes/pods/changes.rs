@@ -1,0 +1,42 @@
+//! Tells the record of incidents when a node's pods left and returned.
+
+use std::collections::VecDeque;
+use std::sync::Mutex;
+
+use swimlet_judge::{NODES_MAX, NodeRef};
+use swimlet_protocol::lock;
+use tokio::time::Instant;
+
+/// At least one of a node's pods was patched.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PodsChanged {
+    /// The node that runs them.
+    pub node: NodeRef,
+    /// Their Ready condition now.
+    pub are_ready: bool,
+    /// When the first of them was marked, or the last restored.
+    pub at: Instant,
+}
+
+/// The leader takes them twice a second. If nobody does, the latest [`NODES_MAX`] are kept.
+#[derive(Default)]
+pub(crate) struct Changes(Mutex<VecDeque<PodsChanged>>);
+
+impl Changes {
+    pub(super) fn push(&self, node: &NodeRef, are_ready: bool) {
+        let mut changes = lock(&self.0);
+        if changes.len() == NODES_MAX {
+            changes.pop_front();
+        }
+        let (node, at) = (node.clone(), Instant::now());
+        changes.push_back(PodsChanged {
+            node,
+            are_ready,
+            at,
+        });
+    }
+
+    pub(crate) fn take(&self) -> Vec<PodsChanged> {
+        std::mem::take(&mut *lock(&self.0)).into()
+    }
+}
