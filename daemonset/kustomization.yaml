@@ -2,7 +2,7 @@
 #
 #   kubectl apply -k daemonset/
 #
-# daemonset/overlays has the variants. To set your image and cluster ID or to combine components, write your own
+# daemonset/overlays has the variants. To set your image or to combine components, write your own
 # kustomization: see docs/start.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization

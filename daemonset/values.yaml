@@ -8,35 +8,36 @@ namespace: ""
 commonLabels: {}
 
 # No image is published yet. Build one and set it here.
-image: swimlet:0.5.0
+image: swimlet:0.6.0
 # Always, IfNotPresent or Never. Empty uses the Kubernetes default.
 imagePullPolicy: ""
 # Image pull Secrets in swimlet's namespace, each as NAME or {name: NAME}.
 imagePullSecrets: []
 
-# The trust domain of the mesh certificates. Use a unique value for each cluster.
+# The trust domain of the mesh certificates. It must be unique only if clusters share a CA, as with SPIRE.
 clusterId: cluster.local
 # observe only reports which nodes it would mark. enforce marks failed nodes Ready=Unknown and their pods NotReady.
 mode: observe
-# How long a node must be unreachable before it is marked: default (4 s), fast (1 s) or cautious (15 s).
+# How long a node must be unreachable before anything is marked: default (1 s, or 4 s without a node mark delay),
+# fast (always 1 s) or cautious (15 s).
 profile: default
-# How long after a failure began the Node is marked, from 0s to 5m. Its pods are marked without this delay, so with 40s
-# a shorter outage takes pods out of their Services and evicts nothing.
-nodeMarkDelay: 0s
+# How long after a failure began the Node and all its pods are marked, from 0s to 5m. Its replicas leave their Services
+# without this delay. With less than 40s, an outage that Kubernetes would ignore can evict pods.
+nodeMarkDelay: 40s
 # Label selectors of the pods whose readiness starts a failover, such as ["cnpg.io/podRole=instance", "app=my-database"].
 # They stay Ready until their Node is marked, and give it a delay of at least 40s. null covers CloudNativePG,
 # EDB's edition of it, mariadb-operator, Kubegres and Dragonfly. A list replaces those, and [] selects no pod.
 waitForNodeSelectors: null
-# When to ask a suspected node's kubelet for a heartbeat, by patching its agent pod: auto (in enforce mode), always or
-# never. With always, observe mode reports what enforce mode would do, and also sends the requests below.
-heartbeatRequests: auto
+# When to ask a suspected node's kubelet for a heartbeat, by patching its agent pod: always, auto (only in enforce
+# mode) or never. Without requests, observe mode can report nodes that enforce mode would not mark.
+heartbeatRequests: always
 # If no Lease shows a kubelet alive and the agent pod cannot carry a heartbeat request, send it through the Node's
 # status.nodeInfo.kubeProxyVersion, which the kubelet resets.
 nodeRequests: true
 # In enforce mode, take a failed control-plane node's pods out of their EndpointSlices, and do not wait for a new
 # controller manager. With false, the aggregators get no permissions on EndpointSlices or Services.
 markEndpoints: true
-# Set the pods that swimlet marked back to Ready if their host returns within 40 s without a reboot. With false, only
+# Set the replicas that swimlet marked back to Ready if their host returns before its Node is marked. With false, only
 # their kubelet does that, and the aggregators lose the permission.
 restorePods: true
 # external declares that the controller managers leave detection to swimlet (KEP-6371). auto infers it. Set it before you
@@ -58,6 +59,8 @@ certificates: enrolment
 monitoring: false
 # Extra labels for the PodMonitors and the PrometheusRule. kube-prometheus-stack requires {release: NAME}.
 monitoringLabels: {}
+# Where you publish docs/operate/alerts.md. The dashboard links to it, and each alert to its own heading there.
+runbookUrl: ""
 
 agent:
   # Host ports: UDP for the mesh, and TCP for health checks and metrics.

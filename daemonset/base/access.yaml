@@ -2,8 +2,8 @@
 # roles:
 #
 #   swimlet-viewer  A ServiceAccount that can only read /v1. The CLI requests a ten-minute token for it.
-#   swimlet-cli     Lets a user request that token, reach the aggregators, and read Nodes, Events, policies and fences.
-#                   It is not bound by default: bind it to your operators. Cluster admins have these permissions.
+#   swimlet-cli     Lets a user request that token, reach the aggregators, and read Nodes, policies and fences. It is
+#                   not bound by default: bind it to your operators. Cluster admins have these permissions.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -53,6 +53,10 @@ rules:
   - apiGroups: [apps]
     resources: [daemonsets, deployments]
     verbs: [get, list]
+  # Find out why swimlet's pods do not run. Events elsewhere name other pods, and quote their probes.
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [list]
   # Find ServiceAccounts that were replaced.
   - apiGroups: [""]
     resources: [serviceaccounts]
@@ -92,19 +96,10 @@ rules:
   - apiGroups: [swimlet.dev]
     resources: [nodelivenesspolicies, nodefences]
     verbs: [get, list]
-  # swimlet's own Events, and those of Nodes, which Kubernetes stores in the default namespace.
-  - apiGroups: [""]
-    resources: [events]
-    verbs: [list]
   # `doctor` lists the webhooks that match agent pods.
   - apiGroups: [admissionregistration.k8s.io]
     resources: [mutatingwebhookconfigurations, validatingwebhookconfigurations]
     verbs: [list]
-  # `doctor` checks that this policy admits heartbeat requests.
-  - apiGroups: [admissionregistration.k8s.io]
-    resources: [validatingadmissionpolicies]
-    resourceNames: [swimlet-nodes]
-    verbs: [get]
   # `doctor` names a missing binding.
   - apiGroups: [rbac.authorization.k8s.io]
     resources: [clusterrolebindings, rolebindings]

@@ -4,23 +4,25 @@ metadata:
   name: swimlet
   namespace: swimlet-system
 data:
-  # The trust domain of the mesh certificates. Use a unique value for each cluster.
+  # The trust domain of the mesh certificates. It must be unique only if clusters share a CA, as with SPIRE.
   cluster-id: cluster.local
   # observe only reports which nodes it would mark. enforce marks them.
   mode: observe
-  # How long a node must be unreachable before it is marked: default (4 s), fast (1 s) or cautious (15 s).
+  # How long a node must be unreachable before anything is marked: default (1 s, or 4 s without a node mark delay),
+  # fast (always 1 s) or cautious (15 s).
   profile: default
-  # How long after a failure began the Node is marked, from 0s to 5m. Its pods are marked without this delay.
-  node-mark-delay: 0s
+  # How long after a failure began the Node and all its pods are marked, from 0s to 5m. Its replicas leave their Services
+  # without this delay. With less than 40s, an outage that Kubernetes would ignore can evict pods.
+  node-mark-delay: 40s
   # Label selectors of the pods whose readiness starts a failover. Unset covers four database operators.
   # wait-for-node-selectors: cnpg.io/podRole=instance; app=my-database
-  # When to ask a suspected node's kubelet for a heartbeat: auto (in enforce mode), always or never.
-  heartbeat-requests: auto
+  # When to ask a suspected node's kubelet for a heartbeat: always, auto (only in enforce mode) or never.
+  heartbeat-requests: always
   # If no Lease shows a kubelet alive and the agent pod cannot carry a heartbeat request, send it through the Node's status.
   node-requests: "true"
   # In enforce mode, take a failed control-plane node's pods out of their EndpointSlices unless the controller manager does.
   mark-endpoints: "true"
-  # Set the pods that swimlet marked back to Ready if their host returns within 40 s without a reboot.
+  # Set the replicas that swimlet marked back to Ready if their host returns before its Node is marked.
   restore-pods: "true"
   # Declares that the controller managers leave detection to swimlet (KEP-6371). Unset means auto.
   # liveness-source: external

@@ -30,13 +30,20 @@ rules:
     resources: [nodes/status]
     verbs: [patch]
   # Find the pods of a failed node and set them Ready=False. Observe mode only lists them. The watch follows
-  # the pods that delay their Node's mark.
+  # the pods that lengthen a node mark delay of under 40 s.
   - apiGroups: [""]
     resources: [pods]
     verbs: [get, list, watch]
   - apiGroups: [""]
     resources: [pods/status]
     verbs: [patch]
+  # Find out which of those pods are replicas. Without this, all of them wait for their Node's mark.
+  - apiGroups: [apps]
+    resources: [replicasets, daemonsets]
+    verbs: [get]
+  - apiGroups: [""]
+    resources: [replicationcontrollers]
+    verbs: [get]
   # Read individual node Leases, which swimlet never writes.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]

@@ -1,4 +1,4 @@
-# Generated from crates/policy. Do not edit.
+# Generated from crates/shared/policy. Do not edit.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:

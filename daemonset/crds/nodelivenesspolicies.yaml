@@ -1,4 +1,4 @@
-# Generated from crates/policy. Do not edit.
+# Generated from crates/shared/policy. Do not edit.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
@@ -672,8 +672,8 @@ spec:
                 type: string
               nodeMarkDelaySeconds:
                 description: >-
-                  How long after a failure began the Node is marked Ready=Unknown. Its pods are
-                  marked NotReady without this delay. If unset, the aggregators' node-mark-delay
+                  How long after a failure began the Node is marked Ready=Unknown. Its replicas
+                  are marked NotReady without this delay. If unset, the aggregators' node-mark-delay
                   applies.
                 format: int32
                 maximum: 300.0

@@ -19,6 +19,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: critical
+              namespace: "swimlet-system"
               cluster: "east"
               reason: "observe"
             exp_annotations:
@@ -70,6 +71,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: critical
+              namespace: "swimlet-system"
               cluster: "east"
               reason: "no_leader"
             exp_annotations:
@@ -89,6 +91,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: critical
+              namespace: "swimlet-system"
               cluster: "east"
               reason: "no_leader"
             exp_annotations:
@@ -112,6 +115,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: critical
+              namespace: "swimlet-system"
               cluster: "east"
               reason: "no_leader"
             exp_annotations:
@@ -144,6 +148,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: critical
+              namespace: "swimlet-system"
               cluster: "east"
               affected_node: "n4"
             exp_annotations:
@@ -163,6 +168,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: critical
+              namespace: "swimlet-system"
               cluster: "east"
               affected_node: "n4"
             exp_annotations:
@@ -182,6 +188,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: critical
+              namespace: "swimlet-system"
               cluster: "east"
               affected_node: "n4"
             exp_annotations:
@@ -201,6 +208,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: critical
+              namespace: "swimlet-system"
               cluster: "east"
               affected_node: "n4"
             exp_annotations:
@@ -220,6 +228,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: critical
+              namespace: "swimlet-system"
               cluster: "east"
               affected_node: "n4"
             exp_annotations:
@@ -239,6 +248,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: critical
+              namespace: "swimlet-system"
               cluster: "east"
               affected_node: "n4"
             exp_annotations:
@@ -258,6 +268,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: critical
+              namespace: "swimlet-system"
               cluster: "east"
               affected_node: "n4"
             exp_annotations:
@@ -279,6 +290,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: critical
+              namespace: "swimlet-system"
               cluster: "east"
               affected_node: "n4"
             exp_annotations:
@@ -309,6 +321,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: critical
+              namespace: "swimlet-system"
               cluster: "east"
               affected_node: "n4"
             exp_annotations:
@@ -382,6 +395,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: critical
+              namespace: "swimlet-system"
               cluster: "east"
               affected_node: "n4"
             exp_annotations:
@@ -403,6 +417,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: critical
+              namespace: "swimlet-system"
               cluster: "east"
               affected_node: "n4"
             exp_annotations:
@@ -424,11 +439,12 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: critical
+              namespace: "swimlet-system"
               cluster: "east"
               affected_node: "n4"
             exp_annotations:
               summary: "False positive: swimlet marked node n4 Ready=Unknown while its kubelet was running"
-              description: "The kubelet reverted the condition, and peers still cannot reach the node. Pause swimlet with kubectl annotate lease swimlet-aggregator swimlet.dev/pause=true in its namespace. Then run kubectl swimlet mark-pods, and check the network between the nodes."
+              description: "The kubelet reverted the condition, and peers still cannot reach the node. Run `kubectl swimlet pause`, then `kubectl swimlet mark-pods`, and check the network between the nodes."
               runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletunknowntakenback"
   - name: "SwimletUnknownTakenBack: a dead node's kubelet is back before its agent"
     interval: 30s
@@ -456,6 +472,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: critical
+              namespace: "swimlet-system"
               cluster: "east"
               brake: "minority"
             exp_annotations:
@@ -484,10 +501,11 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: critical
+              namespace: "swimlet-system"
               cluster: "east"
             exp_annotations:
               summary: "More than 10% of the nodes became unreachable within a minute"
-              description: "A rack, a zone or the node network has failed. swimlet marks these nodes only after every other reachable zone confirms the failure. It also marks nodes whose kubelets do not answer a heartbeat request. If a kubelet cannot be asked, it waits for its heartbeats to stop."
+              description: "A rack, a zone or the node network may have failed. Run `kubectl swimlet status` for the nodes and what swimlet has marked."
               runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletmanynodesfell"
   - name: "SwimletManyNodesFell: a rack failed more than 5 minutes ago"
     interval: 30s
@@ -497,6 +515,352 @@ tests:
     alert_rule_test:
       - eval_time: 12m
         alertname: SwimletManyNodesFell
+        exp_alerts: []
+  - name: "SwimletNodeDown: one alert lasts through changes of its details and of the leader, and ends after the boot"
+    interval: 30s
+    input_series:
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n1",verdict="Withheld",cause="unknown",marked="no",planned="false",alone="false"}
+        values: "0x5 stale"
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n1",verdict="Unreachable",cause="silent",marked="node",planned="false",alone="false"}
+        values: "_x6 0x3 stale"
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="b",affected_node="n1",verdict="Unreachable",cause="silent",marked="node",planned="false",alone="false"}
+        values: "_x12 0x7 stale"
+    alert_rule_test:
+      - eval_time: 1m30s
+        alertname: SwimletNodeDown
+        exp_alerts: []
+      - eval_time: 2m
+        alertname: SwimletNodeDown
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              namespace: "swimlet-system"
+              cluster: "east"
+              affected_node: "n1"
+            exp_annotations:
+              summary: "Node n1 is down (verdict: Withheld, cause: unknown, marked: no)"
+              description: "Run `kubectl swimlet explain n1`. Boot or repair the machine. If that takes longer, run `kubectl swimlet pause --node n1`, or delete the Node."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnodedown"
+      - eval_time: 4m
+        alertname: SwimletNodeDown
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              namespace: "swimlet-system"
+              cluster: "east"
+              affected_node: "n1"
+            exp_annotations:
+              summary: "Node n1 is down (verdict: Unreachable, cause: silent, marked: node)"
+              description: "Run `kubectl swimlet explain n1`. Boot or repair the machine. If that takes longer, run `kubectl swimlet pause --node n1`, or delete the Node."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnodedown"
+      - eval_time: 5m30s
+        alertname: SwimletNodeDown
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              namespace: "swimlet-system"
+              cluster: "east"
+              affected_node: "n1"
+            exp_annotations:
+              summary: "Node n1 is down"
+              description: "Run `kubectl swimlet explain n1`. Boot or repair the machine. If that takes longer, run `kubectl swimlet pause --node n1`, or delete the Node."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnodedown"
+      - eval_time: 12m
+        alertname: SwimletNodeDown
+        exp_alerts: []
+    promql_expr_test:
+      - expr: count(changes(ALERTS_FOR_STATE{alertname="SwimletNodeDown"}[10m]) == 0)
+        eval_time: 10m
+        exp_samples:
+          - labels: '{}'
+            value: 1
+  - name: "SwimletNodeDown: a brief pause of three nodes, while another is down"
+    interval: 30s
+    input_series:
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n1",verdict="Unreachable",cause="silent",marked="node",planned="false",alone="false"}
+        values: "0x20"
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n2",verdict="Unreachable",cause="silent",marked="replicas",planned="false",alone="false"}
+        values: "_x7 181x1 stale"
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n3",verdict="Unreachable",cause="silent",marked="replicas",planned="false",alone="false"}
+        values: "_x7 181x1 stale"
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n4",verdict="Unreachable",cause="silent",marked="replicas",planned="false",alone="false"}
+        values: "_x7 181x1 stale"
+      - series: swimlet_nodes_down{cluster="east",instance="a",planned="false"}
+        values: "1x6 4x1 1x11"
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: SwimletManyNodesFell
+        exp_alerts: []
+      - eval_time: 5m30s
+        alertname: SwimletManyNodesFell
+        exp_alerts: []
+      - eval_time: 5m30s
+        alertname: SwimletNodeDown
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              namespace: "swimlet-system"
+              cluster: "east"
+              affected_node: "n1"
+            exp_annotations:
+              summary: "Node n1 is down (verdict: Unreachable, cause: silent, marked: node)"
+              description: "Run `kubectl swimlet explain n1`. Boot or repair the machine. If that takes longer, run `kubectl swimlet pause --node n1`, or delete the Node."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnodedown"
+      - eval_time: 7m
+        alertname: SwimletNodeDown
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              namespace: "swimlet-system"
+              cluster: "east"
+              affected_node: "n1"
+            exp_annotations:
+              summary: "Node n1 is down (verdict: Unreachable, cause: silent, marked: node)"
+              description: "Run `kubectl swimlet explain n1`. Boot or repair the machine. If that takes longer, run `kubectl swimlet pause --node n1`, or delete the Node."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnodedown"
+  - name: "SwimletNodeDown: a zone fails within 20 s, and one of its nodes boots late"
+    interval: 30s
+    input_series:
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n1",verdict="Unreachable",cause="silent",marked="node",planned="false",alone="false"}
+        values: "0x25 stale"
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n2",verdict="Unreachable",cause="silent",marked="node",planned="false",alone="false"}
+        values: "_ 10x18 stale"
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n3",verdict="Unreachable",cause="silent",marked="node",planned="false",alone="false"}
+        values: "_ 20x18 stale"
+      - series: swimlet_nodes_down{cluster="east",instance="a",planned="false"}
+        values: "1 3x18 1x5 0x14"
+      - series: swimlet_brake_engaged{cluster="east",instance="a",brake="graded"}
+        values: "0 1x1 0x37"
+    alert_rule_test:
+      - eval_time: 30s
+        alertname: SwimletManyNodesFell
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              namespace: "swimlet-system"
+              cluster: "east"
+            exp_annotations:
+              summary: "3 nodes have failed"
+              description: "A rack, a zone or the node network may have failed. Run `kubectl swimlet status` for the nodes and what swimlet has marked."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletmanynodesfell"
+      - eval_time: 9m
+        alertname: SwimletManyNodesFell
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              namespace: "swimlet-system"
+              cluster: "east"
+            exp_annotations:
+              summary: "3 nodes have failed"
+              description: "A rack, a zone or the node network may have failed. Run `kubectl swimlet status` for the nodes and what swimlet has marked."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletmanynodesfell"
+      - eval_time: 14m30s
+        alertname: SwimletManyNodesFell
+        exp_alerts: []
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertname="SwimletNodeDown"}[20m])
+        eval_time: 20m
+        exp_samples: []
+      - expr: count(changes(ALERTS_FOR_STATE{alertname="SwimletManyNodesFell"}[20m]) == 0)
+        eval_time: 20m
+        exp_samples:
+          - labels: '{}'
+            value: 1
+  - name: "SwimletNodeDown: one node of a failed rack stays down"
+    interval: 30s
+    input_series:
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n1",verdict="Unreachable",cause="silent",marked="node",planned="false",alone="false"}
+        values: "0x40"
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n2",verdict="Unreachable",cause="silent",marked="node",planned="false",alone="false"}
+        values: "0x9 stale"
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n3",verdict="Unreachable",cause="silent",marked="node",planned="false",alone="false"}
+        values: "0x9 stale"
+      - series: swimlet_nodes_down{cluster="east",instance="a",planned="false"}
+        values: "40x9 1x30"
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: SwimletManyNodesFell
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              namespace: "swimlet-system"
+              cluster: "east"
+            exp_annotations:
+              summary: "40 nodes have failed"
+              description: "A rack, a zone or the node network may have failed. Run `kubectl swimlet status` for the nodes and what swimlet has marked."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletmanynodesfell"
+      - eval_time: 10m
+        alertname: SwimletManyNodesFell
+        exp_alerts: []
+      - eval_time: 10m
+        alertname: SwimletNodeDown
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              namespace: "swimlet-system"
+              cluster: "east"
+              affected_node: "n1"
+            exp_annotations:
+              summary: "Node n1 is down (verdict: Unreachable, cause: silent, marked: node)"
+              description: "Run `kubectl swimlet explain n1`. Boot or repair the machine. If that takes longer, run `kubectl swimlet pause --node n1`, or delete the Node."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnodedown"
+  - name: "SwimletNodeDown: a node fails long after a rack that is still down"
+    interval: 30s
+    input_series:
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n1",verdict="Unreachable",cause="silent",marked="node",planned="false",alone="false"}
+        values: "0x60"
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n2",verdict="Unreachable",cause="silent",marked="node",planned="false",alone="false"}
+        values: "0x60"
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n3",verdict="Unreachable",cause="silent",marked="node",planned="false",alone="false"}
+        values: "0x60"
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n4",verdict="Unreachable",cause="silent",marked="node",planned="false",alone="true"}
+        values: "_x40 1200x20"
+    alert_rule_test:
+      - eval_time: 23m
+        alertname: SwimletNodeDown
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              namespace: "swimlet-system"
+              cluster: "east"
+              affected_node: "n4"
+            exp_annotations:
+              summary: "Node n4 is down (verdict: Unreachable, cause: silent, marked: node)"
+              description: "Run `kubectl swimlet explain n4`. Boot or repair the machine. If that takes longer, run `kubectl swimlet pause --node n4`, or delete the Node."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnodedown"
+  - name: "SwimletNodeDown: SwimletFailedNodeUnmarked already names the node"
+    interval: 30s
+    input_series:
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n1",verdict="Unreachable",cause="silent",marked="no",planned="false",alone="false"}
+        values: "0x10"
+      - series: swimlet_node_problem_start_time_seconds{cluster="east",instance="a",affected_node="n1",state="pause"}
+        values: "0x10"
+      - series: swimlet_backstop{cluster="east",instance="a",backstop="nothing"}
+        values: "1x10"
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: SwimletNodeDown
+        exp_alerts: []
+  - name: "SwimletPlannedNodeDown: a drained node does not return"
+    interval: 30s
+    input_series:
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n1",verdict="Unreachable",cause="shutdown",marked="node",planned="true",alone="false"}
+        values: "0x122"
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: SwimletNodeDown
+        exp_alerts: []
+      - eval_time: 59m
+        alertname: SwimletPlannedNodeDown
+        exp_alerts: []
+      - eval_time: 1h
+        alertname: SwimletPlannedNodeDown
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              namespace: "swimlet-system"
+              cluster: "east"
+              affected_node: "n1"
+            exp_annotations:
+              summary: "Node n1 has been down for planned work for over an hour (verdict: Unreachable, cause: shutdown, marked: node)"
+              description: "It is cordoned, on hold or being removed. Finish the work on it, or delete the Node."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletplannednodedown"
+  - name: "SwimletPaused: a pause under default Leases outlasts its leader"
+    interval: 30s
+    input_series:
+      - series: swimlet_paused{cluster="east",instance="a"}
+        values: "1x59 stale"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
+        values: "1x59 stale"
+      - series: swimlet_paused{cluster="east",instance="b"}
+        values: "_x62 1x60 0x3"
+      - series: swimlet_aggregator_leader{cluster="east",instance="b"}
+        values: "_x62 1x64"
+      - series: swimlet_grace_period_seconds{cluster="east",instance="a"}
+        values: "50x59"
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: SwimletPausedWithoutFallback
+        exp_alerts: []
+      - eval_time: 59m
+        alertname: SwimletPaused
+        exp_alerts: []
+      - eval_time: 1h
+        alertname: SwimletPaused
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              namespace: "swimlet-system"
+              cluster: "east"
+            exp_annotations:
+              summary: "swimlet has been paused for an hour"
+              description: "It marks and fences no node. Run `kubectl swimlet status` for the reason, and `kubectl swimlet resume` if that no longer applies."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletpaused"
+      - eval_time: 1h2m
+        alertname: SwimletPaused
+        exp_alerts: []
+  - name: "SwimletPausedWithoutFallback: Leases are slow"
+    interval: 30s
+    input_series:
+      - series: swimlet_paused{cluster="east",instance="a"}
+        values: "1x10"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
+        values: "1x10"
+      - series: swimlet_regime{cluster="east",instance="a",regime="relaxed"}
+        values: "1x10"
+    alert_rule_test:
+      - eval_time: 1m30s
+        alertname: SwimletPausedWithoutFallback
+        exp_alerts: []
+      - eval_time: 2m
+        alertname: SwimletPausedWithoutFallback
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              namespace: "swimlet-system"
+              cluster: "east"
+            exp_annotations:
+              summary: "swimlet is paused, and Kubernetes' own detection is slow or off"
+              description: "A node that fails now stays Ready for minutes, or until you resume. Run `kubectl swimlet resume`, or restore the default Leases and grace period."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletpausedwithoutfallback"
+  - name: "SwimletPausedWithoutFallback: only the grace period is long"
+    interval: 30s
+    input_series:
+      - series: swimlet_paused{cluster="east",instance="a"}
+        values: "1x10"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
+        values: "1x10"
+      - series: swimlet_grace_period_seconds{cluster="east",instance="a"}
+        values: "600x10"
+    alert_rule_test:
+      - eval_time: 1m30s
+        alertname: SwimletPausedWithoutFallback
+        exp_alerts: []
+      - eval_time: 2m
+        alertname: SwimletPausedWithoutFallback
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              namespace: "swimlet-system"
+              cluster: "east"
+            exp_annotations:
+              summary: "swimlet is paused, and Kubernetes' own detection is slow or off"
+              description: "A node that fails now stays Ready for minutes, or until you resume. Run `kubectl swimlet resume`, or restore the default Leases and grace period."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletpausedwithoutfallback"
+  - name: "SwimletPausedWithoutFallback: only a standby has missed the end of the pause"
+    interval: 30s
+    input_series:
+      - series: swimlet_paused{cluster="east",instance="a"}
+        values: "0x10"
+      - series: swimlet_paused{cluster="east",instance="b"}
+        values: "1x10"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
+        values: "1x10"
+      - series: swimlet_regime{cluster="east",instance="a",regime="external"}
+        values: "1x10"
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: SwimletPausedWithoutFallback
         exp_alerts: []
   - name: "SwimletCoveredByNone: the agents were deleted"
     interval: 30s
@@ -509,6 +873,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: critical
+              namespace: "swimlet-system"
               cluster: "east"
             exp_annotations:
               summary: "More than half of the agents shut down within 5 minutes"
@@ -542,6 +907,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: critical
+              namespace: "swimlet-system"
               cluster: "east"
             exp_annotations:
               summary: "Kubelets renew their Leases too slowly for the controller manager's grace period"
@@ -581,6 +947,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: critical
+              namespace: "swimlet-system"
               cluster: "east"
             exp_annotations:
               summary: "swimlet detected failed nodes but is not marking them"
@@ -629,6 +996,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: critical
+              namespace: "swimlet-system"
               cluster: "east"
               affected_node: "n4"
             exp_annotations:
@@ -657,6 +1025,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: critical
+              namespace: "swimlet-system"
               cluster: "east"
               affected_node: "n4"
             exp_annotations:
@@ -685,6 +1054,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: critical
+              namespace: "swimlet-system"
               cluster: "east"
             exp_annotations:
               summary: "The revision of etcd went back, so kubelets may not revert a mark"
@@ -714,6 +1084,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: critical
+              namespace: "swimlet-system"
               cluster: "east"
               affected_node: "n4"
             exp_annotations:
@@ -733,6 +1104,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: critical
+              namespace: "swimlet-system"
               cluster: "east"
               affected_node: "n4"
             exp_annotations:
@@ -778,6 +1150,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: critical
+              namespace: "swimlet-system"
               cluster: "east"
             exp_annotations:
               summary: "2 aggregators report that they are the leader"
@@ -809,6 +1182,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: critical
+              namespace: "swimlet-system"
               cluster: "east"
               instance: "a"
             exp_annotations:
@@ -837,6 +1211,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
               cluster: "east"
               affected_node: "n4"
               kind: "Unreachable"
@@ -856,6 +1231,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
               cluster: "east"
               kind: "Unreachable"
               scope: "cluster"
@@ -876,6 +1252,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
               cluster: "east"
               affected_node: "n4"
               kind: "Unreachable"
@@ -906,6 +1283,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
               cluster: "east"
             exp_annotations:
               summary: "No aggregator is the leader: swimlet cannot mark failed nodes"
@@ -935,6 +1313,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
               cluster: "east"
             exp_annotations:
               summary: "Only one aggregator is running: failover is not possible"
@@ -962,6 +1341,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
             exp_annotations:
               summary: "Prometheus has no swimlet metrics"
               description: "swimlet is not running, or Prometheus is not scraping it. Of the other swimlet alerts, only SwimletNoDetector can fire."
@@ -986,6 +1366,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
               cluster: "east"
             exp_annotations:
               summary: "20 attempts to mark a node Ready=Unknown failed in 10 minutes"
@@ -1024,11 +1405,12 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
               cluster: "east"
               affected_node: "n4"
             exp_annotations:
               summary: "swimlet keeps marking nodes that were only paused, such as n4"
-              description: "At least three marks in 15 minutes ended within a minute, without a reboot. Each can start a failover or an eviction. Find what pauses the nodes, or set a node mark delay."
+              description: "At least three Nodes were marked Ready=Unknown in 15 minutes, and were back within a minute of their failure, without a reboot. Each mark can start a failover or an eviction. Find what pauses the nodes, or lengthen the node mark delay."
               runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletrepeatedbriefmarks"
   - name: "SwimletRepeatedBriefMarks: two marks"
     interval: 30s
@@ -1063,6 +1445,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
               cluster: "east"
               affected_node: "n4"
             exp_annotations:
@@ -1091,6 +1474,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
               cluster: "east"
             exp_annotations:
               summary: "No fencer is the leader: swimlet cannot fence failed nodes"
@@ -1109,6 +1493,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
               cluster: "east"
             exp_annotations:
               summary: "No fencer is the leader: swimlet cannot fence failed nodes"
@@ -1125,6 +1510,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
               cluster: "east"
             exp_annotations:
               summary: "No fencer is the leader: swimlet cannot fence failed nodes"
@@ -1141,6 +1527,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
               cluster: "east"
             exp_annotations:
               summary: "No fencer is the leader: swimlet cannot fence failed nodes"
@@ -1200,6 +1587,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
               cluster: "east"
               affected_node: "n4"
             exp_annotations:
@@ -1243,6 +1631,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
               cluster: "east"
               affected_node: "n4"
             exp_annotations:
@@ -1273,6 +1662,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
               cluster: "east"
               action: "untaint"
             exp_annotations:
@@ -1310,6 +1700,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
               cluster: "east"
               affected_node: "n4"
             exp_annotations:
@@ -1340,6 +1731,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
               cluster: "east"
               affected_node: "n4"
             exp_annotations:
@@ -1372,6 +1764,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
               cluster: "east"
               overdue_node: "n4"
             exp_annotations:
@@ -1393,6 +1786,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
               cluster: "east"
               overdue_node: "n4"
             exp_annotations:
@@ -1423,6 +1817,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
               cluster: "east"
               affected_node: "n4"
             exp_annotations:
@@ -1457,6 +1852,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
               cluster: "east"
             exp_annotations:
               summary: "Node Leases are slow or off, and swimlet cannot ask every kubelet for a heartbeat"
@@ -1479,6 +1875,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
               cluster: "east"
             exp_annotations:
               summary: "Node Leases are slow or off, and swimlet cannot ask every kubelet for a heartbeat"
@@ -1578,6 +1975,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
               cluster: "east"
             exp_annotations:
               summary: "The mesh has 80 live members, more than 10% below the number of monitored nodes"
@@ -1609,6 +2007,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
               cluster: "east"
               affected_node: "n4"
             exp_annotations:
@@ -1641,6 +2040,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
               cluster: "east"
               affected_node: "n4"
             exp_annotations:
@@ -1673,6 +2073,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
               cluster: "east"
               affected_node: "n4"
             exp_annotations:
@@ -1701,6 +2102,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
               cluster: "east"
               affected_node: "n4"
             exp_annotations:
@@ -1731,6 +2133,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
               cluster: "east"
             exp_annotations:
               summary: "The leader reaches only 40 kubelets, fewer than 90% of the live nodes"
@@ -1764,6 +2167,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
               cluster: "east"
             exp_annotations:
               summary: "More than 10% of the nodes lack proof of life at once"
@@ -1793,6 +2197,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
               cluster: "east"
             exp_annotations:
               summary: "More than 10% of the nodes lack proof of life at once"
@@ -1833,6 +2238,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
               cluster: "east"
             exp_annotations:
               summary: "Mesh members disagree on the number of live members by 20"
@@ -1868,6 +2274,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
               cluster: "east"
             exp_annotations:
               summary: "The leading aggregator is short of CPU"
@@ -1901,6 +2308,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
               cluster: "east"
               instance: "n1"
             exp_annotations:
@@ -1929,6 +2337,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
               cluster: "east"
               instance: "n1"
             exp_annotations:
@@ -1972,6 +2381,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
               cluster: "east"
             exp_annotations:
               summary: "50% of swimlet's API server requests are failing"
@@ -1999,6 +2409,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
+              namespace: "swimlet-system"
               cluster: "east"
               node: "n1"
               instance: "10.0.0.1:10272"
@@ -2035,6 +2446,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: info
+              namespace: "swimlet-system"
               cluster: "east"
               queue: "events"
             exp_annotations:
@@ -2072,6 +2484,7 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: info
+              namespace: "swimlet-system"
               cluster: "east"
             exp_annotations:
               summary: "2 versions of swimlet have been running for over 6 hours"

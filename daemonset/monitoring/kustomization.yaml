@@ -11,6 +11,8 @@ labels:
 resources:
   - podmonitors.yaml
   - prometheusrule.yaml
+configurations:
+  - namespace-label.yaml
 configMapGenerator:
   - name: swimlet-dashboard
     namespace: swimlet-system

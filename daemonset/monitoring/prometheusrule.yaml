@@ -26,6 +26,7 @@ spec:
           for: 1m
           labels:
             severity: critical
+            namespace: "swimlet-system"
           annotations:
             summary: "Nothing marks failed nodes: {{ if eq $labels.reason \"observe\" }}swimlet only observes {{ $value }} node(s){{ else }}swimlet has no leader{{ end }}"
             description: "The controller managers leave failure detection to swimlet (KEP-6371). A node that fails now stays Ready, keeps its pods and gets new ones. Restore swimlet's enforcement, or Kubernetes' own detection."
@@ -49,6 +50,7 @@ spec:
           for: 1m
           labels:
             severity: critical
+            namespace: "swimlet-system"
           annotations:
             summary: "Node {{ $labels.affected_node }} has failed, and nothing has marked it"
             description: "Its pods may still get traffic, and it may get new ones. Kubernetes leaves detection to swimlet, or has not marked the node in 15 minutes. Run `kubectl swimlet explain {{ $labels.affected_node }}` to see why swimlet has not."
@@ -62,9 +64,10 @@ spec:
           for: 2m
           labels:
             severity: critical
+            namespace: "swimlet-system"
           annotations:
             summary: "False positive: swimlet marked node {{ $labels.affected_node }} Ready=Unknown while its kubelet was running"
-            description: "The kubelet reverted the condition, and peers still cannot reach the node. Pause swimlet with kubectl annotate lease swimlet-aggregator swimlet.dev/pause=true in its namespace. Then run kubectl swimlet mark-pods, and check the network between the nodes."
+            description: "The kubelet reverted the condition, and peers still cannot reach the node. Run `kubectl swimlet pause`, then `kubectl swimlet mark-pods`, and check the network between the nodes."
             runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletunknowntakenback"
         - alert: SwimletBrakeOn
           expr: |-
@@ -72,24 +75,79 @@ spec:
           for: 1m
           labels:
             severity: critical
+            namespace: "swimlet-system"
           annotations:
             summary: "Circuit breaker {{ $labels.brake }} has tripped: swimlet marks only nodes whose heartbeats have also stopped"
             description: "An aggregator sees half of the nodes or fewer (minority), which is a large outage or a network partition, or a pool has reached the maxMarked of its NodeLivenessPolicy (share). While this applies to the leader, it marks an unreachable node only after its kubelet has left a heartbeat request unanswered for at least 15 s, or has sent no heartbeat for two heartbeat periods."
             runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletbrakeon"
         - alert: SwimletManyNodesFell
           expr: |-
-            max by (cluster) (max_over_time(swimlet_brake_engaged{brake="graded"}[3m])) == 1
+            max by (cluster) (max_over_time(swimlet_nodes_down{planned="false"}[4m]) or 0 * swimlet_brake_engaged{brake="graded"})
+            and on (cluster) (
+              max_over_time(swimlet_brake_engaged{brake="graded"}[3m]) == 1
+              or max_over_time(count by (cluster) (
+                max by (cluster, affected_node) (
+                  timestamp(swimlet_node_down_start_time_seconds{planned="false",alone="false"}) - swimlet_node_down_start_time_seconds{planned="false",alone="false"}
+                ) >= 90
+              )[4m:]) >= 3
+            )
           labels:
             severity: critical
+            namespace: "swimlet-system"
           annotations:
-            summary: "More than 10% of the nodes became unreachable within a minute"
-            description: "A rack, a zone or the node network has failed. swimlet marks these nodes only after every other reachable zone confirms the failure. It also marks nodes whose kubelets do not answer a heartbeat request. If a kubelet cannot be asked, it waits for its heartbeats to stop."
+            summary: "{{ if ge $value 3.0 }}{{ $value }} nodes have failed{{ else }}More than 10% of the nodes became unreachable within a minute{{ end }}"
+            description: "A rack, a zone or the node network may have failed. Run `kubectl swimlet status` for the nodes and what swimlet has marked."
             runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletmanynodesfell"
+        - alert: SwimletNodeDown
+          expr: |-
+            max_over_time((
+              max by (cluster, affected_node) (
+                timestamp(swimlet_node_down_start_time_seconds{planned="false"}) - swimlet_node_down_start_time_seconds{planned="false"}
+              ) >= 120
+              unless on (cluster, affected_node) (
+                swimlet_node_down_start_time_seconds{alone="false"}
+                and on (cluster) max_over_time(count by (cluster) (
+                  max by (cluster, affected_node) (
+                    timestamp(swimlet_node_down_start_time_seconds{planned="false",alone="false"}) - swimlet_node_down_start_time_seconds{planned="false",alone="false"}
+                  ) >= 90
+                )[4m:]) >= 3
+              )
+              unless on (cluster, affected_node) (
+                swimlet_node_problem_start_time_seconds{state=~"observe|pause|breaker|shared_cause|unwritten|unconfirmed|silent"}
+                and on (cluster) swimlet_backstop{backstop="nothing"} == 1
+              )
+            )[2m:])
+          labels:
+            severity: critical
+            namespace: "swimlet-system"
+          annotations:
+            summary: "Node {{ $labels.affected_node }} is down{{ range printf `topk(1, swimlet_node_down_start_time_seconds{cluster=%q,affected_node=%q})` $labels.cluster $labels.affected_node | query }} (verdict: {{ .Labels.verdict }}, cause: {{ .Labels.cause }}, marked: {{ .Labels.marked }}){{ end }}"
+            description: "Run `kubectl swimlet explain {{ $labels.affected_node }}`. Boot or repair the machine. If that takes longer, run `kubectl swimlet pause --node {{ $labels.affected_node }}`, or delete the Node."
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnodedown"
+        - alert: SwimletPausedWithoutFallback
+          expr: |-
+            (
+              max by (cluster) (swimlet_paused and on (cluster, instance) swimlet_aggregator_leader == 1)
+              or max by (cluster) (last_over_time(swimlet_paused[2m]))
+            ) == 1
+            and on (cluster) (
+              max_over_time(swimlet_regime{regime=~"relaxed|external"}[2m]) == 1
+              or max_over_time(swimlet_grace_period_seconds[2m]) > 60
+            )
+          for: 2m
+          labels:
+            severity: critical
+            namespace: "swimlet-system"
+          annotations:
+            summary: "swimlet is paused, and Kubernetes' own detection is slow or off"
+            description: "A node that fails now stays Ready for minutes, or until you resume. Run `kubectl swimlet resume`, or restore the default Leases and grace period."
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletpausedwithoutfallback"
         - alert: SwimletCoveredByNone
           expr: |-
             max by (cluster) (swimlet_brake_engaged{brake="covered-by-none"}) == 1
           labels:
             severity: critical
+            namespace: "swimlet-system"
           annotations:
             summary: "More than half of the agents shut down within 5 minutes"
             description: "The DaemonSet was deleted or a rollout is failing. Failures of these nodes take longer to detect, because fewer peers probe them and kubelets without an agent pod cannot be asked for a heartbeat. Marking is not restricted."
@@ -103,6 +161,7 @@ spec:
           for: 1m
           labels:
             severity: critical
+            namespace: "swimlet-system"
           annotations:
             summary: "Kubelets renew their Leases too slowly for the controller manager's grace period"
             description: "Kubernetes marks healthy nodes Ready=Unknown between heartbeats, so nodes flap and their pods drop out of Services. Raise node-monitor-grace-period on every controller manager, or restore the default Lease duration."
@@ -124,6 +183,7 @@ spec:
           for: 1m
           labels:
             severity: critical
+            namespace: "swimlet-system"
           annotations:
             summary: "swimlet detected failed nodes but is not marking them"
             description: "The leader decided to mark nodes Ready=Unknown, and no write has succeeded in the last 5 minutes. Check its permissions, admission webhooks and the API server."
@@ -134,6 +194,7 @@ spec:
           for: 2m
           labels:
             severity: critical
+            namespace: "swimlet-system"
           annotations:
             summary: "Failed node {{ $labels.affected_node }} is Ready=Unknown, but its pods are still Ready"
             description: "The pods still receive traffic from their Services, and Kubernetes may never mark them. A pause, a hold, observe mode or API errors keep swimlet from doing so. Run `kubectl swimlet mark-pods`."
@@ -143,6 +204,7 @@ spec:
             max by (cluster, affected_node) (swimlet_node_findings{finding="not_reverted"})
           labels:
             severity: critical
+            namespace: "swimlet-system"
           annotations:
             summary: "Live node {{ $labels.affected_node }} is still marked Ready=Unknown"
             description: "Its kubelet has not reverted the mark for a minute, and Kubernetes will evict its pods. Restart the kubelet."
@@ -152,6 +214,7 @@ spec:
             max by (cluster) (swimlet_etcd_rolled_back) > 0
           labels:
             severity: critical
+            namespace: "swimlet-system"
           annotations:
             summary: "The revision of etcd went back, so kubelets may not revert a mark"
             description: "etcd was probably restored without a revision bump. Pause swimlet. Restart any API server that ran through the restore. Bump the revision, or restart every kubelet and then the aggregators. Then resume."
@@ -168,6 +231,7 @@ spec:
           for: 2m
           labels:
             severity: critical
+            namespace: "swimlet-system"
           annotations:
             summary: "The fence of node {{ $labels.affected_node }} cannot continue without an operator"
             description: "The node's StatefulSet pods and volumes may stay on it until you act. Usually its fence device does not answer, rejects the request or does not cut the power. Run `kubectl get nodefences -o wide`."
@@ -178,6 +242,7 @@ spec:
           for: 1m
           labels:
             severity: critical
+            namespace: "swimlet-system"
           annotations:
             summary: "{{ $value }} aggregators report that they are the leader"
             description: "Only one aggregator should hold the leader election Lease. Look for a second installation, a stuck process, or several clusters scraped without a cluster label."
@@ -187,6 +252,7 @@ spec:
             max by (cluster, node, instance) (swimlet_certificate_expiry_timestamp_seconds - time() <= 0)
           labels:
             severity: critical
+            namespace: "swimlet-system"
           annotations:
             summary: "The certificate of a swimlet pod on {{ or $labels.node $labels.instance }} has expired"
             description: "Other swimlet pods reject its new connections; existing connections keep working. Check its log for why renewal fails, and avoid restarts until it works."
@@ -199,6 +265,7 @@ spec:
           for: 2m
           labels:
             severity: warning
+            namespace: "swimlet-system"
           annotations:
             summary: "The pod network has the fault {{ $labels.kind }} {{ with $labels.affected_node }}at node {{ . }}{{ else }}in the whole cluster{{ end }}"
             description: "Traffic between pods fails although the hosts answer. The nodes stay Ready and their pods stay in their Services. Run `kubectl swimlet network` for the details."
@@ -211,6 +278,7 @@ spec:
           for: 2m
           labels:
             severity: warning
+            namespace: "swimlet-system"
           annotations:
             summary: "No aggregator is the leader: swimlet cannot mark failed nodes"
             description: "A node that fails now stays Ready until Kubernetes' own detection marks it, if that is on. SwimletNoDetector fires too if it is known to be off."
@@ -221,6 +289,7 @@ spec:
           for: 10m
           labels:
             severity: warning
+            namespace: "swimlet-system"
           annotations:
             summary: "Only one aggregator is running: failover is not possible"
             description: "Prometheus sees one aggregator; the default is three. If it fails, swimlet marks no nodes."
@@ -231,6 +300,7 @@ spec:
           for: 10m
           labels:
             severity: warning
+            namespace: "swimlet-system"
           annotations:
             summary: "Prometheus has no swimlet metrics"
             description: "swimlet is not running, or Prometheus is not scraping it. Of the other swimlet alerts, only SwimletNoDetector can fire."
@@ -241,6 +311,7 @@ spec:
             and sum by (cluster) (increase(swimlet_condition_writes_total{outcome="failed"}[4m])) > 0
           labels:
             severity: warning
+            namespace: "swimlet-system"
           annotations:
             summary: "{{ printf \"%.0f\" $value }} attempts to mark a node Ready=Unknown failed in 10 minutes"
             description: "The API server rejected the requests or did not respond. swimlet re-evaluates each node and retries, so nodes may be marked late."
@@ -251,9 +322,10 @@ spec:
             and on (cluster) sum by (cluster) (round(increase(swimlet_brief_marks_total[15m]))) >= 3
           labels:
             severity: warning
+            namespace: "swimlet-system"
           annotations:
             summary: "swimlet keeps marking nodes that were only paused, such as {{ $labels.affected_node }}"
-            description: "At least three marks in 15 minutes ended within a minute, without a reboot. Each can start a failover or an eviction. Find what pauses the nodes, or set a node mark delay."
+            description: "At least three Nodes were marked Ready=Unknown in 15 minutes, and were back within a minute of their failure, without a reboot. Each mark can start a failover or an eviction. Find what pauses the nodes, or lengthen the node mark delay."
             runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletrepeatedbriefmarks"
         - alert: SwimletWritesWithheld
           expr: |-
@@ -261,10 +333,37 @@ spec:
           for: 5m
           labels:
             severity: warning
+            namespace: "swimlet-system"
           annotations:
             summary: "swimlet is suppressing Ready=Unknown for the unresponsive node {{ $labels.affected_node }}"
             description: "A circuit breaker has tripped, many nodes have a shared cause, or writes are paused. Pods on the node may still be in Services."
             runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletwriteswithheld"
+        - alert: SwimletPaused
+          expr: |-
+            (
+              max by (cluster) (swimlet_paused and on (cluster, instance) swimlet_aggregator_leader == 1)
+              or max by (cluster) (last_over_time(swimlet_paused[2m]))
+            ) == 1
+          for: 1h
+          labels:
+            severity: warning
+            namespace: "swimlet-system"
+          annotations:
+            summary: "swimlet has been paused for an hour"
+            description: "It marks and fences no node. Run `kubectl swimlet status` for the reason, and `kubectl swimlet resume` if that no longer applies."
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletpaused"
+        - alert: SwimletPlannedNodeDown
+          expr: |-
+            max_over_time(max by (cluster, affected_node) (
+              timestamp(swimlet_node_down_start_time_seconds{planned="true"}) - swimlet_node_down_start_time_seconds{planned="true"}
+            )[2m:]) >= 3600
+          labels:
+            severity: warning
+            namespace: "swimlet-system"
+          annotations:
+            summary: "Node {{ $labels.affected_node }} has been down for planned work for over an hour{{ range printf `topk(1, swimlet_node_down_start_time_seconds{cluster=%q,affected_node=%q})` $labels.cluster $labels.affected_node | query }} (verdict: {{ .Labels.verdict }}, cause: {{ .Labels.cause }}, marked: {{ .Labels.marked }}){{ end }}"
+            description: "It is cordoned, on hold or being removed. Finish the work on it, or delete the Node."
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletplannednodedown"
         - alert: SwimletNoFencerLeader
           expr: |-
             count by (cluster) (
@@ -277,6 +376,7 @@ spec:
           for: 5m
           labels:
             severity: warning
+            namespace: "swimlet-system"
           annotations:
             summary: "No fencer is the leader: swimlet cannot fence failed nodes"
             description: "Failed nodes keep their StatefulSet pods and volumes, and nodes that return keep the out-of-service taint."
@@ -290,6 +390,7 @@ spec:
           for: 1m
           labels:
             severity: warning
+            namespace: "swimlet-system"
           annotations:
             summary: "Unhealthy node {{ $labels.affected_node }} is not repaired, because others in its pool are unhealthy too"
             description: "The fencer cuts no power, because the nodes may share a cause that a reboot does not fix. Check recent changes to the container runtime, the kubelet and the network plugin."
@@ -303,6 +404,7 @@ spec:
           for: 30m
           labels:
             severity: warning
+            namespace: "swimlet-system"
           annotations:
             summary: "The fence of node {{ $labels.affected_node }} has not released its pods"
             description: "The node has been unreachable or unhealthy for 30 minutes and still has its pods. The fencer may be unable to reach the leading aggregator, or a pause, a hold or observe mode may block it."
@@ -313,6 +415,7 @@ spec:
           for: 9m
           labels:
             severity: warning
+            namespace: "swimlet-system"
           annotations:
             summary: "The fencer's action {{ $labels.action }} keeps failing"
             description: "A fence device or the API server rejects the fencer's requests. A fence cannot finish, or a node that has returned keeps the out-of-service taint."
@@ -326,6 +429,7 @@ spec:
           for: 15m
           labels:
             severity: warning
+            namespace: "swimlet-system"
           annotations:
             summary: "A fence device of node {{ $labels.affected_node }} fails its health check"
             description: "The fencer cannot use the device, so the node may not be fenced when it fails. Run `kubectl swimlet doctor`."
@@ -339,6 +443,7 @@ spec:
           for: 15m
           labels:
             severity: warning
+            namespace: "swimlet-system"
           annotations:
             summary: "Fenced node {{ $labels.affected_node }} has not returned"
             description: "Its pods were released. It counts towards maxFenced until it returns or is deleted, so the next failure in its pool may not be fenced."
@@ -351,6 +456,7 @@ spec:
             )
           labels:
             severity: warning
+            namespace: "swimlet-system"
           annotations:
             summary: "The heartbeat of node {{ $labels.overdue_node }} is overdue, although it is Ready and its checks pass"
             description: "Unless a heartbeat arrives, {{ if gt $value 0.0 }}Kubernetes marks it within about {{ $value | humanizeDuration }}{{ else }}Kubernetes may never mark it{{ end }}. swimlet waits for 15 minutes of silence, because a stalled watch looks the same. New pods may stay Pending there, and dead ones may stay in their Services. Read the kubelet's log."
@@ -361,6 +467,7 @@ spec:
           for: 5m
           labels:
             severity: warning
+            namespace: "swimlet-system"
           annotations:
             summary: "The Ready condition of node {{ $labels.affected_node }} has not been updated for over 20 minutes"
             description: "By default a healthy kubelet updates it at least every 7.5 minutes, and a failed node is marked Ready=Unknown. Neither happened. The node may be down while its pods are still in Services."
@@ -384,6 +491,7 @@ spec:
           for: 2m
           labels:
             severity: warning
+            namespace: "swimlet-system"
           annotations:
             summary: "Node Leases are slow or off, and swimlet cannot ask every kubelet for a heartbeat"
             description: "Heartbeat requests fail, are off, or are not possible on some nodes. Some failures of these nodes take minutes to detect, and a healthy node that loses its peers can be marked. Fix the requests, or restore the default Leases."
@@ -401,6 +509,7 @@ spec:
           for: 10m
           labels:
             severity: warning
+            namespace: "swimlet-system"
           annotations:
             summary: "The mesh has {{ $value }} live members, more than 10% below the number of monitored nodes"
             description: "Many nodes are down or have lost their agent. Fewer agents can confirm a failure, and nodes without one are monitored only through their kubelet port and heartbeats."
@@ -411,6 +520,7 @@ spec:
           for: 10m
           labels:
             severity: warning
+            namespace: "swimlet-system"
           annotations:
             summary: "The swimlet agent is not responding on the live node {{ $labels.affected_node }}"
             description: "The kubelet responds but the agent does not. The agent may have crashed, be starved of CPU, or be blocked on UDP 10270. swimlet checks the kubelet directly, which is slower."
@@ -421,6 +531,7 @@ spec:
           for: 15m
           labels:
             severity: warning
+            namespace: "swimlet-system"
           annotations:
             summary: "The swimlet agent shut down and has not returned on node {{ $labels.affected_node }}"
             description: "The agent left the mesh gracefully, for example after an eviction or in a stuck rollout. swimlet checks the kubelet directly, which is slower."
@@ -431,6 +542,7 @@ spec:
           for: 5m
           labels:
             severity: warning
+            namespace: "swimlet-system"
           annotations:
             summary: "Peers cannot reach node {{ $labels.affected_node }}, which can still reach the API server"
             description: "Its kubelet sends heartbeats, so the node stays Ready and its pods stay in Services. Other nodes probably cannot reach those pods."
@@ -441,6 +553,7 @@ spec:
           for: 5m
           labels:
             severity: warning
+            namespace: "swimlet-system"
           annotations:
             summary: "swimlet cannot verify the failure of the unresponsive node {{ $labels.affected_node }}"
             description: "Too few peers had a working path to the node to confirm a failure. swimlet waits instead for its kubelet to stop answering through the API server, which is slower. Check the node, and the ports between the nodes."
@@ -458,6 +571,7 @@ spec:
           for: 10m
           labels:
             severity: warning
+            namespace: "swimlet-system"
           annotations:
             summary: "The leader reaches only {{ $value }} kubelets, fewer than 90% of the live nodes"
             description: "Failures of the other nodes may be detected late. Allow TCP 10250 from the nodes that run a swimlet aggregator to all nodes."
@@ -471,6 +585,7 @@ spec:
             or sum by (cluster) (increase(swimlet_notices_total{kind="api_cut_off_many"}[4m])) > 0
           labels:
             severity: warning
+            namespace: "swimlet-system"
           annotations:
             summary: "More than 10% of the nodes lack proof of life at once"
             description: "swimlet assumes a shared cause, such as the API server, its load balancer or failing heartbeat requests, and delays marking the nodes whose pods may still serve. Run kubectl swimlet doctor to see which check fails on which nodes."
@@ -483,6 +598,7 @@ spec:
           for: 10m
           labels:
             severity: warning
+            namespace: "swimlet-system"
           annotations:
             summary: "Mesh members disagree on the number of live members by {{ $value }}"
             description: "The mesh is partitioned, or some members are not receiving membership updates."
@@ -496,6 +612,7 @@ spec:
           for: 1m
           labels:
             severity: warning
+            namespace: "swimlet-system"
           annotations:
             summary: "The leading aggregator is short of CPU"
             description: "It runs late for over a quarter of the time, which delays marks. Remove any CPU limit from the aggregators, and raise their CPU request."
@@ -506,6 +623,7 @@ spec:
           for: 10m
           labels:
             severity: warning
+            namespace: "swimlet-system"
           annotations:
             summary: "A swimlet pod on {{ or $labels.node $labels.instance }} is degraded by CPU starvation or packet loss"
             description: "It often gets no answer from peers that others reach. swimlet ignores its failure reports, so fewer peers can confirm a node failure. Check its node for CPU throttling and packet loss."
@@ -519,6 +637,7 @@ spec:
           for: 10m
           labels:
             severity: warning
+            namespace: "swimlet-system"
           annotations:
             summary: "The certificate of a swimlet pod on {{ or $labels.node $labels.instance }} expires within 24 hours"
             description: "Renewal is overdue. Check the pod's log for the cause. Renewed certificate files are loaded without a restart."
@@ -531,6 +650,7 @@ spec:
           for: 10m
           labels:
             severity: warning
+            namespace: "swimlet-system"
           annotations:
             summary: "{{ $value | humanizePercentage }} of swimlet's API server requests are failing"
             description: "Requests are throttled, time out or return server errors. swimlet needs a working API server to check heartbeats and mark nodes, so it marks nodes late or not at all."
@@ -543,6 +663,7 @@ spec:
             )
           labels:
             severity: warning
+            namespace: "swimlet-system"
           annotations:
             summary: "A swimlet pod on {{ or $labels.node $labels.instance }} restarts repeatedly"
             description: "It restarted at least four times in 30 minutes."
@@ -553,6 +674,7 @@ spec:
           for: 15m
           labels:
             severity: info
+            namespace: "swimlet-system"
           annotations:
             summary: "The {{ $labels.queue }} queue keeps overflowing"
             description: "A bounded internal queue has been dropping items for 15 minutes. The process is overloaded or the API server is slow."
@@ -563,6 +685,7 @@ spec:
           for: 6h
           labels:
             severity: info
+            namespace: "swimlet-system"
           annotations:
             summary: "{{ $value }} versions of swimlet have been running for over 6 hours"
             description: "A rollout is probably stuck. Adjacent releases are compatible, but finish the rollout or roll it back."

@@ -21,8 +21,8 @@ every Node in one response, so a large cluster is not asked.
 {{- /* What the values say, as patches of the files in base/ and components/. */ -}}
 {{- define "swimlet.values" -}}
 {{- /* `helm upgrade --reuse-values` from an older chart leaves these values unset. */ -}}
-{{- $heartbeatRequests := .Values.heartbeatRequests | default "auto" -}}
-{{- $nodeMarkDelay := .Values.nodeMarkDelay | default "0s" | toString -}}
+{{- $heartbeatRequests := .Values.heartbeatRequests | default "always" -}}
+{{- $nodeMarkDelay := ternary "0s" (.Values.nodeMarkDelay | default "40s" | toString) (eq (toString .Values.nodeMarkDelay) "0") -}}
 {{- if not (regexMatch "^(([12]?[0-9]{1,2}|300)s|[0-5]m|[0-4]m[1-5]?[0-9]s)$" $nodeMarkDelay) }}
   {{- fail (printf "nodeMarkDelay is %q, but must be a duration with a unit, from 0s to 5m, such as 40s or 1m30s" $nodeMarkDelay) }}
 {{- end -}}

@@ -31,6 +31,8 @@ user names, because Helm stores the release there before it creates any object.
 {{- $values := include "swimlet.values" . | fromYaml }}
 {{- $namespace := include "swimlet.namespace" . }}
 {{- $labels := merge (dict "app.kubernetes.io/part-of" "swimlet") (.Values.commonLabels | default dict) }}
+{{- $shippedRunbooks := printf "%s/blob/main/docs/operate/alerts.md" .Chart.Home }}
+{{- $runbooks := .Values.runbookUrl | default $shippedRunbooks }}
 {{- $files := list }}
 {{- range $path, $_ := .Files.Glob "base/*.yaml" }}
   {{- $files = append $files $path }}
@@ -54,7 +56,7 @@ user names, because Helm stores the release there before it creates any object.
 {{- end }}
 {{- range $path := $files }}
   {{- range splitList "\n---\n" ($.Files.Get $path) }}
-    {{- $object := replace "swimlet-system" $namespace . | fromYaml }}
+    {{- $object := replace "swimlet-system" $namespace . | replace $shippedRunbooks $runbooks | fromYaml }}
     {{- $patches := list (dict "metadata" (dict "labels" $labels)) }}
     {{- range $component := $components }}
       {{- $names := list (base $path) }}
@@ -87,6 +89,6 @@ metadata:
   namespace: {{ $namespace | quote }}
   labels: {{- merge (dict "grafana_dashboard" "1") $labels | toYaml | nindent 4 }}
 data:
-  swimlet.json: {{ .Files.Get "monitoring/dashboard.json" | toJson }}
+  swimlet.json: {{ .Files.Get "monitoring/dashboard.json" | replace $shippedRunbooks $runbooks | toJson }}
 {{- end }}
 {{- end }}

@@ -13,10 +13,9 @@ use k8s_openapi::api::authorization::v1::{
     ResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec,
 };
 use kube::api::{Api, PostParams};
-use swimlet_cluster::certificates::tokens::{self, TokenError};
-use swimlet_cluster::connection::fault::timed;
+use swimlet_cluster::{TokenError, review_token, timed};
+use swimlet_process::Clock;
 use swimlet_protocol::{Moment, RateLimiter, lock};
-use swimlet_telemetry::Clock;
 use tokio::sync::Semaphore;
 
 use swimlet_api::v1;
@@ -167,7 +166,7 @@ impl Authorizer {
     }
 
     async fn authenticate(&self, token: &str) -> Result<UserInfo, Refusal> {
-        let reviewed = tokens::review(&self.client, token, v1::AUDIENCE).await;
+        let reviewed = review_token(&self.client, token, v1::AUDIENCE).await;
         reviewed.map_err(|error| match error {
             TokenError::Unreviewed(fault) => Refusal::ReviewFailed(fault.to_string()),
             other => Refusal::Unauthenticated(other),

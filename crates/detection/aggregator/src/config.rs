@@ -5,15 +5,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use axum::http::Uri;
-use swimlet_cluster::writes::pods::PodSelectors;
-use swimlet_cluster::{HeartbeatRequests, Mode};
+use swimlet_cluster::{HeartbeatRequests, Mode, PodSelectors};
+use swimlet_judge::Profile;
 use swimlet_protocol::NodeName;
-use swimlet_verdict::Profile;
 
-use swimlet_member::certificate::CertificateFiles;
-use swimlet_member::config::MemberConfig;
+use swimlet_member::{CertificateFiles, MemberConfig};
 use swimlet_netprobe::Ports;
-use swimlet_process::settings::{Errors, Layers, NodeMarkDelay};
+use swimlet_process::{Layers, NodeMarkDelay, SettingErrors};
 
 /// An aggregator's settings, parsed.
 #[derive(Clone, Debug)]
@@ -62,7 +60,7 @@ pub(crate) enum AggregatorCertificate {
 }
 
 impl AggregatorCertificate {
-    fn parse(layers: &Layers, errors: &mut Errors) -> Option<Self> {
+    fn parse(layers: &Layers, errors: &mut SettingErrors) -> Option<Self> {
         if CertificateFiles::are_set(layers) {
             return CertificateFiles::parse(layers, errors).map(Self::Files);
         }
@@ -82,7 +80,7 @@ impl AggregatorCertificate {
 
 impl AggregatorConfig {
     /// Parses every setting of an aggregator, or returns all errors.
-    pub fn parse(layers: &Layers, mut errors: Errors) -> Result<Self, Errors> {
+    pub fn parse(layers: &Layers, mut errors: SettingErrors) -> Result<Self, SettingErrors> {
         let member = MemberConfig::parse(layers, &mut errors);
         let certificate = AggregatorCertificate::parse(layers, &mut errors);
         let seeds_config_map = layers.optional("seeds-configmap", &mut errors);
@@ -143,7 +141,7 @@ impl AggregatorConfig {
     }
 }
 
-fn is_declared_external(layers: &Layers, errors: &mut Errors) -> bool {
+fn is_declared_external(layers: &Layers, errors: &mut SettingErrors) -> bool {
     let key = "liveness-source";
     match layers.required::<String>(key, errors).as_deref() {
         Some("external") => return true,
@@ -156,7 +154,7 @@ fn is_declared_external(layers: &Layers, errors: &mut Errors) -> bool {
 /// More controller managers than any control plane has.
 const CONTROLLERS_MAX: usize = 16;
 
-fn controllers(layers: &Layers, errors: &mut Errors) -> Vec<Uri> {
+fn controllers(layers: &Layers, errors: &mut SettingErrors) -> Vec<Uri> {
     let key = "controller-metrics";
     let urls = layers.list::<Uri>(key, errors);
     for url in &urls {
@@ -176,14 +174,14 @@ fn controllers(layers: &Layers, errors: &mut Errors) -> Vec<Uri> {
 
 #[cfg(test)]
 mod tests {
-    use swimlet_process::settings::For;
+    use swimlet_process::SettingsFor;
 
     use super::*;
 
     fn parse(more: &str) -> Result<AggregatorConfig, String> {
         let file = format!("{{cluster-id: prod, name: node-1, advertise: 10.0.0.1, {more}}}");
-        let mut errors = Errors::default();
-        let layers = Layers::of_file(For::Aggregator, &file, &mut errors);
+        let mut errors = SettingErrors::default();
+        let layers = Layers::of_file(SettingsFor::Aggregator, &file, &mut errors);
         AggregatorConfig::parse(&layers, errors).map_err(|errors| errors.to_string())
     }
 
@@ -214,7 +212,8 @@ mod tests {
 
     #[test]
     fn the_node_mark_delay_is_a_bounded_duration() {
-        assert!(parse("state-dir: s").unwrap().node_mark_delay.is_zero());
+        let default = parse("state-dir: s").unwrap().node_mark_delay;
+        assert_eq!(default, swimlet_judge::DEFAULT_NODE_MARK_DELAY);
         let delay = |text| parse(&format!("state-dir: s, node-mark-delay: '{text}'"));
         for (text, seconds) in [("0", 0), ("40s", 40), ("1m30s", 90), ("5m", 300)] {
             assert_eq!(delay(text).unwrap().node_mark_delay.as_secs(), seconds);

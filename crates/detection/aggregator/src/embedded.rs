@@ -1,9 +1,9 @@
 //! `/v1` of an aggregator that shares its process with others, as in the demo.
 
 use axum::Router;
-use swimlet_member::start::Tasks;
+use swimlet_judge::Profile;
+use swimlet_member::Tasks;
 use swimlet_protocol::Identity;
-use swimlet_verdict::Profile;
 
 use crate::auth::Authorizer;
 use crate::network::Networks;
@@ -21,6 +21,7 @@ impl Aggregator {
     ) -> Router {
         let networks = Networks::start(self, None, tasks).0;
         let sources = http::Sources::new(self, identity, Profile::Default, networks);
+        crate::record_incidents(&sources, &client, namespace, tasks);
         http::router(sources, Authorizer::new(client, namespace.to_owned()))
     }
 }

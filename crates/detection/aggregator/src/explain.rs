@@ -3,15 +3,14 @@
 
 use std::time::Duration;
 
-use swimlet_protocol::{Moment, NodeName};
-use swimlet_verdict::constants::{IN_TREE_GRACE, ROUNDS_MIN};
-use swimlet_verdict::explain::{Accusation, Found, OwnWord, Word};
-use swimlet_verdict::table::{Agent, Heartbeats, Port};
-use swimlet_verdict::{
-    Explanation, Judge, NodeRef, ReadyStatus, RequestStatus, Rule, Verdict, WAITING_POD_DELAY,
-    Wait, Weakness, Witness, WriteOutcome,
+use swimlet_judge::{
+    Accusation, Agent, Awaits, Cause, Explanation, Found, Health, Heartbeats, Judge, Missing,
+    NodeRef, OwnWord, Port, ROUNDS_MIN, ReadyStatus, RequestStatus, Rule, Verdict,
+    WAITING_POD_DELAY, Wait, Weakness, Witness, Word, WriteOutcome,
 };
+use swimlet_protocol::{Moment, NodeName};
 
+use super::accounts::Accounts;
 use super::history::{Entry, History};
 use super::proof_view;
 use super::units::ms;
@@ -24,12 +23,8 @@ const AWAITS_OBJECTION: &str = "Its kubelet has had no chance to object. The nod
     A request does not count while a lost API server may have stalled the kubelet's watch.";
 
 /// Returns the judge's current state for a node, and its earlier decisions.
-pub(super) fn report(
-    judge: &Judge,
-    history: &History,
-    name: &NodeName,
-    now: Moment,
-) -> v1::NodeReport {
+pub(super) fn report(accounts: Accounts<'_>, history: &History, name: &NodeName) -> v1::NodeReport {
+    let Accounts { judge, now, .. } = accounts;
     let past = history.of(name).map(|entry| past(entry, now)).collect();
     let Some(explanation) = judge.explain(name) else {
         return v1::NodeReport {
@@ -42,7 +37,7 @@ pub(super) fn report(
         request_view::Route::Pod => judge.applicable_wait(name, usual),
         request_view::Route::Node => judge.applicable_wait(name, Wait::Full),
     });
-    if explanation.withheld.is_none() && judge.awaits_objection(name) {
+    if explanation.standing.account.awaits == Awaits::Objection {
         changed_by.push(AWAITS_OBJECTION.to_owned());
     }
     v1::NodeReport {
@@ -75,7 +70,7 @@ pub(super) fn report(
             .chain(delay_flag(judge, &explanation.seen.node))
             .collect(),
         past,
-        standing: Some(standing(judge, explanation.standing, now)),
+        standing: Some(standing(accounts, explanation.standing)),
         ..v1::NodeReport::default()
     }
 }
@@ -91,62 +86,29 @@ fn delay_flag(judge: &Judge, node: &NodeRef) -> Option<String> {
 
 /// Explains the verdict in one sentence.
 fn because(explanation: &Explanation) -> String {
-    let standing = &explanation.standing;
-    if explanation.withheld.is_none() && seems_to_hang(explanation) {
-        return "The host seems to hang: its kernel accepts connections, but neither the kubelet \
-                nor the agent responds. Check it for exhausted memory or a stalled disk."
-            .to_owned();
-    }
-    if explanation.withheld.is_none() && is_silent(explanation) {
-        return "The host seems to be down: witnesses get no packet from it. That does not \
-                suffice for a mark yet."
-            .to_owned();
-    }
-    if explanation.withheld.is_none() && is_unconfirmed(explanation) {
-        return "A failure is suspected, but not confirmed yet.".to_owned();
-    }
-    let rule = explanation.withheld.unwrap_or(standing.rule);
-    rule.sentence().to_owned()
-}
-
-/// Whether the host's kernel answers, and nothing that runs on it does. An agent that left gracefully
-/// says nothing about its host.
-fn seems_to_hang(explanation: &Explanation) -> bool {
-    explanation.found.as_ref().is_some_and(|found| {
-        let evidence = &found.evidence;
-        (evidence.agent, evidence.port) == (Agent::Silent, Port::AcceptsOnly)
-            && evidence.heartbeats != Heartbeats::Moving
-    })
-}
-
-/// Whether the verdict says that the node has failed, whether or not it is marked.
-pub(super) fn is_failure(verdict: Verdict) -> bool {
-    verdict.reason().is_some() || verdict == Verdict::Withheld
-}
-
-/// Whether witnesses get no packet from the host, and its kubelet has not refuted them, while its
-/// verdict is no failure yet. That can last for minutes, because a verdict stays until the next is due.
-pub(super) fn is_silent(explanation: &Explanation) -> bool {
-    let is_witnessed = |found: &Found| {
-        matches!(found.evidence.port, Port::Silent | Port::NeverReachable)
-            && found.evidence.rounds >= ROUNDS_MIN
-            && found.verdict != Verdict::MeshCutOff
-    };
-    !is_failure(explanation.standing.verdict)
-        && explanation.found.as_ref().is_some_and(is_witnessed)
-}
-
-/// Whether a failure is still being verified. A verdict stays until the next one is due, so it may
-/// say that verifiers are missing, or that the kubelet answers, when that is no longer so.
-fn is_unconfirmed(explanation: &Explanation) -> bool {
-    let (standing, found) = (&explanation.standing, explanation.found.as_ref());
-    match standing.verdict {
-        Verdict::Alive => standing.suspected,
-        Verdict::Unverifiable | Verdict::AgentMissing => {
-            found.is_some_and(|found| found.verdict.reason().is_some() && !found.ripe)
+    let account = &explanation.standing.account;
+    match (explanation.withheld, account.cause, account.awaits) {
+        (Some(rule), ..) => rule.sentence(),
+        (_, Some(Cause::Hang), _) => {
+            "The host seems to hang: its kernel accepts connections, but neither the kubelet nor the \
+             agent responds. Check it for exhausted memory or a stalled disk."
         }
-        _ => false,
+        (_, Some(Cause::Silent | Cause::Shutdown), Awaits::Evidence) if account.health == Health::Down => {
+            "The host seems to be down: witnesses get no packet from it. That does not suffice for a \
+             mark yet."
+        }
+        _ if is_unconfirmed(explanation) => "A failure is suspected, but not confirmed yet.",
+        _ => explanation.standing.rule.sentence(),
     }
+    .to_owned()
+}
+
+/// Whether a failure is being verified, and enough peers can do that.
+fn is_unconfirmed(explanation: &Explanation) -> bool {
+    let mut found = explanation.found.iter();
+    let lacks_verifiers = explanation.standing.verdict == Verdict::Unverifiable
+        && found.all(|found| found.verdict == Verdict::Unverifiable);
+    explanation.standing.account.awaits == Awaits::Evidence && !lacks_verifiers
 }
 
 /// Whether the evidence is about the kubelet, so that a response from the agent would not refute it.
@@ -172,7 +134,7 @@ fn changed_by(
         _ if is_unconfirmed(explanation) && suspects_kubelet(explanation) => {
             Some("A heartbeat from its kubelet clears the suspicion.")
         }
-        _ if is_unconfirmed(explanation) || is_silent(explanation) => {
+        _ if is_unconfirmed(explanation) => {
             Some("Any response from its agent clears the suspicion.")
         }
         // The Node is not marked: in observe mode, or while the write is pending.
@@ -198,17 +160,12 @@ fn changed_by(
     }
     if standing.suspected
         && let Some(found) = &explanation.found
-        && found.verdict.reason().is_some()
-        && !found.ripe
+        && !found.missing.is_empty()
     {
         changes.push(format!(
             "The verdict becomes {} after {}.",
             found.verdict,
-            fill_silence(
-                &missing_evidence(found, explanation.persistence).join(", "),
-                request,
-                &applicable
-            )
+            fill_silence(&missing_evidence(found).join(", "), request, &applicable)
         ));
     }
     if awaits_no_witness_rule(explanation, request) {
@@ -288,43 +245,30 @@ const fn condition_to_change(verdict: Verdict) -> &'static str {
 }
 
 /// Lists the evidence that a verdict still needs.
-fn missing_evidence(found: &Found, persistence: Duration) -> Vec<String> {
-    if found.rule == Rule::HeartbeatExpired {
-        return vec!["a longer silence of its kubelet, and a live read of its Lease".to_owned()];
-    }
+fn missing_evidence(found: &Found) -> Vec<String> {
     let evidence = &found.evidence;
-    let mut missing = Vec::new();
-    if evidence.rounds < ROUNDS_MIN {
-        missing.push(format!(
+    let failure = |wait: &str, time: Duration| {
+        let (needed, so_far) = (time.as_secs(), evidence.stood.as_secs());
+        format!("{needed} s of continuous failure (the {wait}; {so_far} s so far)")
+    };
+    let describe = |missing: &Missing| match *missing {
+        Missing::Rounds => format!(
             "{ROUNDS_MIN} verification rounds confirmed by {} hosts ({} so far, {} hosts in the \
              last round)",
             evidence.need,
             evidence.rounds,
             evidence.witnesses.len()
-        ));
-    }
-    let host_answers = matches!(evidence.port, Port::Refuses | Port::AcceptsOnly)
-        || evidence.agent == Agent::Answers;
-    let (wait, threshold) = if host_answers {
-        ("grace period", IN_TREE_GRACE)
-    } else {
-        ("failure threshold", persistence)
+        ),
+        Missing::Threshold(time) => failure("failure threshold", time),
+        Missing::Grace(time) => failure("grace period", time),
+        Missing::Silence(Wait::Full) => "LONG_SILENCE".to_owned(),
+        Missing::Silence(_) => "SILENCE".to_owned(),
+        Missing::Expiry => {
+            "a longer silence of its kubelet, and a live read of its Lease".to_owned()
+        }
+        Missing::LeaseRead => "a live read of its Lease".to_owned(),
     };
-    if evidence.stood < threshold {
-        missing.push(format!(
-            "{} s of continuous failure (the {wait}; {} s so far)",
-            threshold.as_secs(),
-            evidence.stood.as_secs()
-        ));
-    }
-    if found.needs_silence {
-        let is_long = found.verdict != Verdict::Unreachable;
-        missing.push(if is_long { "LONG_SILENCE" } else { "SILENCE" }.to_owned());
-    }
-    if missing.is_empty() {
-        missing.push("a live read of its Lease".to_owned());
-    }
-    missing
+    found.missing.iter().map(describe).collect()
 }
 
 /// Describes what ends the suppression of a mark. `NODE` is a placeholder for the node's name.
@@ -346,13 +290,8 @@ const fn condition_to_resume(rule: Rule) -> Option<&'static str> {
              ten minutes. A node that has lost both its agent and its kubelet is exempt, and so is a \
              host that sends no packet after SILENCE."
         }
-        Rule::Hold => {
-            "The hold expires, or you remove it with `kubectl annotate node NODE \
-             swimlet.dev/hold-`."
-        }
-        Rule::Paused => {
-            "You remove the swimlet.dev/pause annotation from the leader election Lease."
-        }
+        Rule::Hold => "The hold expires, or you end it with `swimlet resume --node NODE`.",
+        Rule::Paused => "The pause expires, or you end it with `swimlet resume`.",
         Rule::Overtaken => "The leader evaluates the node again with the current evidence.",
         _ => return None,
     })
@@ -393,11 +332,6 @@ fn found(found: &Found) -> v1::Found {
                     "another node that failed at the same time has renewed its Lease since"
                 }
                 Weakness::CameBack => "its kubelet has just reverted a mark",
-                // The judge no longer produces these.
-                Weakness::OneZone
-                | Weakness::NeverHeard
-                | Weakness::TakenBackLately
-                | Weakness::FewWitnesses => "the evidence is weak",
             }
             .to_owned()
         }),
@@ -493,13 +427,15 @@ pub(super) const fn status(status: ReadyStatus) -> &'static str {
     }
 }
 
-pub(super) const fn describe_outcome(outcome: WriteOutcome) -> &'static str {
+const fn describe_outcome(outcome: WriteOutcome) -> &'static str {
     match outcome {
         WriteOutcome::Written => "written",
         WriteOutcome::WouldWrite => "observe mode: not written",
         WriteOutcome::PodsOnly => "only pods marked: the Node's mark is delayed",
         WriteOutcome::WouldMarkPods => "observe mode: only pods would be marked",
-        WriteOutcome::Superseded => "not written: a fresh read of the Node had overtaken it",
+        WriteOutcome::Superseded => "not written: the Node, its Lease or its policy had changed",
+        WriteOutcome::Withdrawn => "not written: withdrawn before its patch was sent",
+        WriteOutcome::Late => "not written: too old by the time of its patch",
         WriteOutcome::Conflict => "not written: the Node had changed",
         WriteOutcome::Gone => "not written: the Node was gone",
         WriteOutcome::Failed => "failed, or in doubt",
@@ -518,61 +454,36 @@ fn witness_name(witness: &Witness) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::unreachable::tests::explained;
+    use crate::suspect::tests::explained;
 
     #[test]
-    fn a_host_that_only_accepts_connections_seems_to_hang_whatever_its_last_verdict() {
-        let text = |last, verdict, port| {
-            let mut explanation = explained("Any", verdict);
-            let standing = &mut explanation.standing;
-            ((standing.verdict, standing.rule), standing.suspected) = (last, true);
-            let found = explanation.found.as_mut().unwrap();
-            (found.ripe, found.evidence.agent, found.evidence.port) = (false, Agent::Silent, port);
-            let changes = changed_by(&explanation, RequestStatus::NotRequested, |text| text);
-            format!("{} {}", because(&explanation), changes.join(" "))
-        };
-        let too_few = (Verdict::Unverifiable, Rule::TooFewVerifiers);
-        for last in [
-            too_few,
-            (Verdict::Alive, Rule::AgentAnswers),
-            (Verdict::AgentMissing, Rule::PortAnswers),
-            (Verdict::KubeletDown, Rule::PortDeadAndHeartbeatsSilent),
-        ] {
-            for (port, hangs) in [(Port::AcceptsOnly, true), (Port::Refuses, false)] {
-                let text = text(last, Verdict::KubeletDown, port);
-                assert_eq!(text.contains("host seems to hang"), hangs, "{text}");
-                assert!(
-                    !text.contains("firewalls") && !text.contains("Too few"),
-                    "{text}"
-                );
-            }
-        }
-        let unreached = text(too_few, Verdict::Unverifiable, Port::NeverReachable);
-        assert!(unreached.contains("check the firewalls"), "{unreached}");
-    }
-
-    #[test]
-    fn a_witnessed_silence_is_reported_until_the_verdict_is_a_failure() {
-        use Verdict::{Alive, Left, MeshCutOff, Unreachable, Withheld};
-        for (last, next, port, rounds, expected) in [
-            (Left, Unreachable, Port::Silent, 2, true),
-            (Alive, Unreachable, Port::Silent, 2, true),
-            (Alive, Unreachable, Port::NeverReachable, 2, true),
-            (MeshCutOff, Unreachable, Port::Silent, 2, true),
-            (Alive, Unreachable, Port::Silent, 1, false),
-            (Alive, MeshCutOff, Port::Silent, 2, false),
-            (Left, Verdict::KubeletDown, Port::Refuses, 2, false),
-            (Unreachable, Unreachable, Port::Silent, 2, false),
-            (Withheld, Unreachable, Port::Silent, 2, false),
+    fn a_failure_that_is_being_verified_is_not_blamed_on_a_firewall() {
+        for (next, cause, expected) in [
+            (
+                Verdict::KubeletDown,
+                Some(Cause::Hang),
+                "host seems to hang",
+            ),
+            (
+                Verdict::KubeletDown,
+                Some(Cause::Kubelet),
+                "not confirmed yet",
+            ),
+            (
+                Verdict::Unreachable,
+                Some(Cause::Silent),
+                "seems to be down",
+            ),
+            (Verdict::Unverifiable, None, "check the firewalls"),
         ] {
             let mut explanation = explained("Any", next);
-            explanation.standing.verdict = last;
-            let evidence = &mut explanation.found.as_mut().unwrap().evidence;
-            evidence.port = port;
-            evidence.rounds = rounds;
-            let text = because(&explanation);
-            assert_eq!(is_silent(&explanation), expected, "{last} {port:?}: {text}");
-            assert_eq!(text.contains("seems to be down"), expected, "{text}");
+            let standing = &mut explanation.standing;
+            (standing.verdict, standing.rule) = (Verdict::Unverifiable, Rule::TooFewVerifiers);
+            (standing.account.cause, standing.account.awaits) = (cause, Awaits::Evidence);
+            let changes = changed_by(&explanation, RequestStatus::NotRequested, |text| text);
+            let text = format!("{} {}", because(&explanation), changes.join(" "));
+            assert!(text.contains(expected), "{text}");
+            assert_eq!(text.contains("firewalls"), cause.is_none(), "{text}");
         }
     }
 

@@ -1,22 +1,14 @@
-//! A bounded history of decisions, for `explain` and the status page.
+//! A bounded history of decisions, for `explain`.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::time::Duration;
+use std::collections::{BTreeMap, VecDeque};
 
+use swimlet_judge::{Decision, NodeRef, Rule, Verdict, WriteOutcome};
 use swimlet_protocol::{Moment, NodeName};
-use swimlet_verdict::{Decision, NodeRef, Rule, Verdict, WriteOutcome};
 
 /// Enough for five failures of one node, each with its suppression or recovery.
 const PER_NODE_MAX: usize = 16;
 /// Enough for a third of 5,000 nodes to fail and recover twice. An entry takes about 500 bytes.
 const TOTAL_MAX: usize = 8_192;
-/// The maximum number of episodes on the status page.
-const EPISODES_MAX: usize = 40;
-/// Equal decisions within this time form one episode. The zone-confirmation breaker has the same
-/// window.
-const GROUPING_WINDOW: Duration = Duration::from_secs(60);
-/// The maximum number of node names shown for an episode.
-const NAMES_MAX: usize = 8;
 
 /// One decision, and the outcome of its write.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,23 +23,6 @@ pub(super) struct Entry {
     pub(super) outcome: Option<WriteOutcome>,
 }
 
-/// A group of equal decisions about one or more nodes within a minute.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Episode {
-    pub(super) verdict: Verdict,
-    pub(super) rule: Rule,
-    pub(super) outcome: Option<WriteOutcome>,
-    pub(super) first: Moment,
-    pub(super) last: Moment,
-    /// The nodes; `ended` of them have a newer decision.
-    pub(super) nodes: BTreeSet<NodeName>,
-    pub(super) ended: usize,
-    /// The time of the latest of those newer decisions.
-    pub(super) ended_at: Option<Moment>,
-    /// The names of the most recent nodes.
-    pub(super) names: Vec<NodeName>,
-}
-
 /// This aggregator's latest decisions. At a limit, the oldest entry is evicted.
 #[derive(Debug, Default)]
 pub(super) struct History {
@@ -55,8 +30,6 @@ pub(super) struct History {
     /// The node of each entry by sequence number, to find the oldest.
     order: BTreeMap<u64, NodeName>,
     next: u64,
-    /// A revision that grows with every change.
-    changes: u64,
 }
 
 impl History {
@@ -84,7 +57,6 @@ impl History {
         entries.push_back((self.next, entry));
         self.order.insert(self.next, name.clone());
         self.next += 1;
-        self.changes += 1;
         if entries.len() > PER_NODE_MAX
             && let Some((number, _)) = entries.pop_front()
         {
@@ -108,38 +80,7 @@ impl History {
             .map(|(_, entry)| entry)
             .find(|entry| entry.episode == episode && entry.verdict.reason().is_some())?;
         decision.outcome = Some(outcome);
-        self.changes += 1;
         Some(decision)
-    }
-
-    pub(super) const fn changes(&self) -> u64 {
-        self.changes
-    }
-
-    /// Returns the latest episodes, newest first. After an eviction an episode may lack its start,
-    /// but never its end.
-    pub(super) fn episodes(&self) -> Vec<Episode> {
-        let mut episodes: Vec<Episode> = Vec::new();
-        // A node's next decision ends its previous one.
-        let mut next: BTreeMap<&NodeName, Moment> = BTreeMap::new();
-        for (number, name) in self.order.iter().rev() {
-            let entries = self.by_node.get(name).into_iter().flatten();
-            let Some((_, entry)) = entries.rev().find(|(stored, _)| stored == number) else {
-                continue;
-            };
-            let ended_at = next.insert(name, entry.at);
-            if entry.verdict == Verdict::Alive {
-                continue;
-            }
-            if let Some(episode) = episodes.iter_mut().find(|episode| episode.matches(entry)) {
-                episode.add(name, entry, ended_at);
-            } else if episodes.len() < EPISODES_MAX {
-                episodes.push(Episode::new(name, entry, ended_at));
-            } else {
-                break;
-            }
-        }
-        episodes
     }
 
     /// Returns a node's decisions, oldest first.
@@ -161,49 +102,12 @@ impl History {
     }
 }
 
-impl Episode {
-    fn new(name: &NodeName, entry: &Entry, ended_at: Option<Moment>) -> Self {
-        let mut episode = Self {
-            verdict: entry.verdict,
-            rule: entry.rule,
-            outcome: entry.outcome,
-            first: entry.at,
-            last: entry.at,
-            nodes: BTreeSet::new(),
-            ended: 0,
-            ended_at: None,
-            names: Vec::new(),
-        };
-        episode.add(name, entry, ended_at);
-        episode
-    }
-
-    /// Whether `entry`, which is older than all entries in this episode, belongs to it.
-    fn matches(&self, entry: &Entry) -> bool {
-        (self.verdict, self.rule, self.outcome) == (entry.verdict, entry.rule, entry.outcome)
-            && self.last.since(entry.at) <= GROUPING_WINDOW
-    }
-
-    fn add(&mut self, name: &NodeName, entry: &Entry, ended_at: Option<Moment>) {
-        self.first = entry.at;
-        // A decision that is repeated after a failed write counts once.
-        if !self.nodes.insert(name.clone()) {
-            return;
-        }
-        self.ended += usize::from(ended_at.is_some());
-        self.ended_at = self.ended_at.max(ended_at);
-        if self.names.len() < NAMES_MAX {
-            self.names.push(name.clone());
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
-    use swimlet_verdict::table::{Agent, Heartbeats, Port};
-    use swimlet_verdict::{Evidence, NodeUid};
+    use swimlet_judge::{Agent, Heartbeats, Port};
+    use swimlet_judge::{Evidence, NodeUid};
 
     use super::*;
 
@@ -217,6 +121,8 @@ mod tests {
             verdict,
             rule: Rule::NoPacketFromHost,
             node_mark_in: None,
+            policy: None,
+            is_overdue: false,
             evidence: Evidence {
                 began: Moment::ORIGIN,
                 stood: Duration::from_secs(4),
@@ -262,47 +168,6 @@ mod tests {
         let name = "a".parse().unwrap();
         let outcomes: Vec<_> = history.of(&name).map(|entry| entry.outcome).collect();
         assert_eq!(outcomes, [Some(WriteOutcome::Written), None]);
-    }
-
-    /// A zone failure is one line on the status page, and an earlier failure is another. Each
-    /// counts its nodes that have a newer decision.
-    #[test]
-    fn equal_decisions_within_a_minute_form_one_episode() {
-        let mut history = History::default();
-        let at = |s| Moment::ORIGIN + Duration::from_secs(s);
-        let mut decide = |s, node: &str, verdict| {
-            let decision = decision(node, s, verdict);
-            history.record_decision(at(s), &decision);
-            if verdict == Verdict::Unreachable {
-                history.record_outcome(&decision.node, s, WriteOutcome::Written);
-            }
-        };
-        decide(10, "early", Verdict::Unreachable);
-        decide(30, "early", Verdict::Alive);
-        for second in 100..150 {
-            decide(second, &format!("n{second}"), Verdict::Unreachable);
-        }
-        decide(151, "n120", Verdict::AgentMissing);
-        for second in 300..303 {
-            decide(second, "stubborn", Verdict::Unreachable);
-        }
-        let episodes = history.episodes();
-        let groups: Vec<_> = episodes
-            .iter()
-            .map(|e| (e.verdict, e.nodes.len(), e.ended, e.ended_at))
-            .collect();
-        assert_eq!(
-            groups,
-            [
-                (Verdict::Unreachable, 1, 0, None),
-                (Verdict::AgentMissing, 1, 0, None),
-                (Verdict::Unreachable, 50, 1, Some(at(151))),
-                (Verdict::Unreachable, 1, 1, Some(at(30))),
-            ]
-        );
-        assert_eq!((episodes[2].first, episodes[2].last), (at(100), at(149)));
-        assert_eq!(episodes[2].names.len(), NAMES_MAX);
-        assert_eq!(episodes[2].outcome, Some(WriteOutcome::Written));
     }
 
     /// Neither a flapping node nor repeated mass failures may grow the history without bound.

@@ -23,15 +23,14 @@ use axum::{Extension, Json, Router};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use swimlet_cluster::connection::access;
-use swimlet_cluster::objects::pools::PoolSummary;
-use swimlet_cluster::watches::regime::{Source, SourceReport};
-use swimlet_cluster::writes::endpoints::needed_permissions;
-use swimlet_cluster::{KubeClientHandle, Mode, RegimeReport};
+use swimlet_cluster::{
+    Access, KubeClientHandle, LivenessSource, Mode, PoolSummary, RegimeReport, SourceReport,
+    endpoint_permissions, missing_access, workload_permissions,
+};
+use swimlet_judge::{ApiHealth, Profile, WatchHealth};
+use swimlet_process::catalogue;
 use swimlet_protocol::{Identity, NodeName, lock};
-use swimlet_telemetry::catalogue;
 use swimlet_transport::Transport;
-use swimlet_verdict::{ApiHealth, Profile, WatchHealth};
 use tokio::sync::{mpsc, watch};
 
 pub(super) use self::startup::LateRoutes;
@@ -47,7 +46,7 @@ use super::{Aggregator, view};
 use swimlet_api::v1;
 use swimlet_api::v1::live::{FailedMark, Head};
 use swimlet_api::v1::load::Load;
-use swimlet_member::handle::Handle;
+use swimlet_member::Handle;
 
 /// The state that the handlers share.
 #[derive(Clone)]
@@ -82,13 +81,13 @@ impl Sources {
             profile,
             member: aggregator.member.clone(),
             transport: aggregator.transport.clone(),
-            kube: aggregator.edge.clone(),
+            kube: aggregator.kube.clone(),
             queries: aggregator.queries.clone(),
             ca_rotation: watch::Sender::new(None).subscribe(),
             settings: Value::Object(serde_json::Map::new()),
             live_cache: Arc::new(LiveCache::new(aggregator.member.clock())),
             networks,
-            recorder: Arc::default(),
+            recorder: Arc::clone(&aggregator.recorder),
             ledger: None,
         }
     }
@@ -120,7 +119,9 @@ pub(super) fn router(sources: Sources, auth: Authorizer) -> Router {
         .route("/v1/live", get(live))
         .route("/v1/network", get(network))
         .route("/v1/connections", get(connections))
-        .route("/v1/endpoints", get(endpoints).layer(Extension(reviewer)))
+        .route("/v1/endpoints", get(endpoints))
+        .route("/v1/workloads", get(workloads))
+        .layer(Extension(reviewer))
         .with_state(sources);
     // The last router answers unknown paths.
     writes.merge(with_auth(routes, auth))
@@ -196,16 +197,16 @@ async fn status(State(sources): State<Sources>) -> Response {
         zones: summary.zones,
         brakes: summary.brakes,
         shared_cause: summary.shared_cause,
-        proof: Some(summary.proof),
+        proof: summary.proof,
         silences: summary.silences,
         regime: v1::RegimeStatus {
             liveness_source: liveness_source(sources.kube.liveness_source()),
             ..regime(&sources.kube.regime().borrow())
         },
-        heartbeat_requests: Some(v1::HeartbeatRequests {
+        heartbeat_requests: v1::HeartbeatRequests {
             enabled: request_view::are_enabled(mode, &sources.settings),
             ..summary.requests
-        }),
+        },
         certificate_expires: expires.unwrap_or_default().as_secs(),
         certificate_lifetime_s: certificate.lifetime().as_secs(),
         ca_rotation: sources.ca_rotation.borrow().clone(),
@@ -224,6 +225,7 @@ fn policy(pool: &PoolSummary) -> v1::Policy {
     v1::Policy {
         name: pool.name.clone(),
         mode: pool.mode.to_string(),
+        node_mark_delay_s: pool.node_mark_delay.map(|delay| delay.as_secs()),
         nodes: pool.selected,
         overlapping: pool.overlapping,
     }
@@ -231,14 +233,14 @@ fn policy(pool: &PoolSummary) -> v1::Policy {
 
 fn liveness_source(report: SourceReport) -> v1::backstop::LivenessSource {
     let name = |source| match source {
-        Source::Kubelet => "kubelet".to_owned(),
-        Source::External => "external".to_owned(),
+        LivenessSource::Kubelet => "kubelet".to_owned(),
+        LivenessSource::External => "external".to_owned(),
     };
-    let mut status = v1::backstop::LivenessSource::default();
-    status.declared_external = report.is_declared_external;
-    status.gauge = report.gauge.map(name);
-    status.gauge_error = report.gauge_error;
-    status
+    v1::backstop::LivenessSource {
+        declared_external: report.is_declared_external,
+        gauge: report.gauge.map(name),
+        gauge_error: report.gauge_error,
+    }
 }
 
 pub(crate) fn regime(report: &RegimeReport) -> v1::RegimeStatus {
@@ -294,8 +296,8 @@ fn mesh(
             .collect(),
         paths: paths.len() as u64,
         ports: ports.count() as u64,
-        kubelets: Some(view::kubelets(summary, paths)),
-        receive_buffer_bytes: Some(transport.receive_buffer() as u64),
+        kubelets: view::kubelets(summary, paths),
+        receive_buffer_bytes: transport.receive_buffer() as u64,
     }
 }
 
@@ -338,9 +340,8 @@ async fn verdicts(State(sources): State<Sources>) -> Response {
 }
 
 async fn election(State(sources): State<Sources>) -> Response {
-    let mut view = v1::election::Election::default();
-    view.error = sources.kube.election_error();
-    Json(view).into_response()
+    let error = sources.kube.election_error();
+    Json(v1::election::Election { error }).into_response()
 }
 
 /// Needs neither the judge nor the member, which may be too busy to answer.
@@ -348,10 +349,11 @@ async fn load(State(sources): State<Sources>) -> Json<Load> {
     /// One thread that exhausts a limit of 500m is late for 30% of the time. The alert
     /// `SwimletLeaderOverloaded` has the same threshold.
     const OVERLOADED_ABOVE: f64 = 0.25;
-    let mut load = Load::default();
-    load.late_ratio = sources.member.delay().late_ratio();
-    load.overloaded = load.late_ratio > OVERLOADED_ABOVE;
-    Json(load)
+    let late_ratio = sources.member.delay().late_ratio();
+    Json(Load {
+        late_ratio,
+        overloaded: late_ratio > OVERLOADED_ABOVE,
+    })
 }
 
 async fn reverts(State(sources): State<Sources>) -> Response {
@@ -375,13 +377,22 @@ async fn endpoints(
     State(sources): State<Sources>,
     Extension(reviewer): Extension<kube::Client>,
 ) -> Response {
-    let missing = access::missing(&reviewer, needed_permissions()).await;
-    let mut view = v1::endpoints::Endpoints::default();
-    view.has_control_plane_node = sources.kube.has_control_plane_node();
-    view.missing_rights = missing
-        .ok()
-        .map(|missing| missing.iter().map(ToString::to_string).collect());
+    let view = v1::endpoints::Endpoints {
+        has_control_plane_node: sources.kube.has_control_plane_node(),
+        missing_rights: missing_rights(&reviewer, endpoint_permissions()).await,
+    };
     Json(view).into_response()
+}
+
+async fn workloads(Extension(reviewer): Extension<kube::Client>) -> Response {
+    let missing_rights = missing_rights(&reviewer, workload_permissions()).await;
+    Json(v1::workloads::Workloads { missing_rights }).into_response()
+}
+
+/// Returns `None` if an access review fails.
+async fn missing_rights(client: &kube::Client, needed: Vec<Access>) -> Option<Vec<String>> {
+    let missing = missing_access(client, needed).await.ok()?;
+    Some(missing.iter().map(ToString::to_string).collect())
 }
 
 async fn live(

@@ -1,33 +1,29 @@
 //! What the judge task reports to the recorder.
 
-use std::time::Duration;
-
 use swimlet_cluster::KubeClientHandle;
-use swimlet_protocol::{Moment, Zone};
-use swimlet_verdict::constants::NODES_MAX;
-use swimlet_verdict::table::Port;
-use swimlet_verdict::{
-    Judge, NodeRef, NodeSeen, Profile, ReadyStatus, RequestStatus, Verdict, WriteOutcome,
+use swimlet_judge::{
+    Cause, Decision, IN_TREE_REASON, Judge, Lifecycle, NODES_MAX, NodeRef, NodeSeen, Port, Profile,
+    ReadyStatus, RequestStatus, Rule, Verdict, WriteOutcome,
 };
-
-use crate::unreachable::IN_TREE_REASON;
+use swimlet_protocol::{Moment, Zone};
 
 /// The marks since the last report, and the state of some nodes.
 #[derive(Default)]
 pub(crate) struct Report {
-    /// Each with the node's boot ID.
-    pub(crate) marks: Vec<(Mark, String)>,
+    pub(crate) marks: Vec<(Mark, Onset)>,
+    /// Each node whose pods were patched, when, and whether they are Ready now.
+    pub(crate) pods: Vec<(NodeRef, Moment, bool)>,
     /// Marks beyond one for every possible Node. They count as incidents with no known outcome.
     pub(crate) dropped: u64,
     /// `None` for a Node that was deleted.
     pub(crate) samples: Vec<(NodeRef, Option<Sample>)>,
     /// Whether a failure could be marked now.
     pub(crate) is_watching: bool,
-    /// [`swimlet_verdict::Silences::as_long_as`].
+    /// [`swimlet_judge::Silences::as_long_as`].
     pub(crate) silences: [u64; Profile::ALL.len()],
 }
 
-/// A mark that was made, or would have been in observe mode.
+/// A mark that was made, would have been in observe mode, or is suppressed.
 pub(crate) struct Mark {
     pub(crate) node: NodeRef,
     pub(crate) began: Moment,
@@ -38,7 +34,17 @@ pub(crate) struct Mark {
 #[derive(Clone, Copy)]
 pub(crate) enum Marker {
     Swimlet(Verdict, WriteOutcome),
+    Suppressed(Verdict),
     Kubernetes,
+}
+
+/// What was known of a node at its mark.
+#[derive(Default)]
+pub(crate) struct Onset {
+    pub(crate) boot_id: String,
+    pub(crate) rule: Option<Rule>,
+    pub(crate) cause: Option<Cause>,
+    pub(crate) is_planned: bool,
 }
 
 /// The state of a node with an open incident.
@@ -50,6 +56,7 @@ pub(crate) struct Sample {
     pub(crate) is_unknown: bool,
     /// The verdict that the evidence points to.
     pub(crate) verdict: Option<Verdict>,
+    pub(crate) cause: Option<Cause>,
     /// When a peer last got an answer from its agent or kubelet.
     pub(crate) reached: Option<Moment>,
     /// The start of the latest check, if peers get no packet from the host.
@@ -59,15 +66,30 @@ pub(crate) struct Sample {
 }
 
 impl Report {
-    /// Queues a mark, unless its write had no effect.
-    pub(crate) fn push(&mut self, mark: Mark, kube: &KubeClientHandle) {
-        use WriteOutcome::{Conflict, Failed, Gone, Superseded};
-        if let Marker::Swimlet(_, Conflict | Failed | Gone | Superseded) = mark.by {
+    /// Queues a mark, unless its write had no effect. `rule` is that of swimlet's decision.
+    pub(crate) fn push(
+        &mut self,
+        mark: Mark,
+        rule: Option<Rule>,
+        judge: &Judge,
+        kube: &KubeClientHandle,
+    ) {
+        use WriteOutcome::{PodsOnly, WouldMarkPods, WouldWrite, Written};
+        if let Marker::Swimlet(_, outcome) = mark.by
+            && !matches!(outcome, PodsOnly | WouldMarkPods | WouldWrite | Written)
+        {
             return;
         }
         if self.marks.len() < NODES_MAX {
-            let boot_id = kube.boot_id(&mark.node).unwrap_or_default();
-            self.marks.push((mark, boot_id));
+            let seen = judge.node(&mark.node.name);
+            let standing = judge.standing(&mark.node.name);
+            let onset = Onset {
+                boot_id: kube.boot_id(&mark.node).unwrap_or_default(),
+                rule,
+                cause: standing.and_then(|standing| standing.account.cause),
+                is_planned: seen.is_some_and(|seen| is_planned(seen, kube)),
+            };
+            self.marks.push((mark, onset));
         } else {
             self.dropped += 1;
         }
@@ -94,18 +116,32 @@ impl Report {
 }
 
 impl Mark {
+    /// Returns the mark that this decision suppresses, if it does.
+    pub(crate) fn suppressed(judge: &Judge, decision: &Decision, now: Moment) -> Option<Self> {
+        if decision.verdict != Verdict::Withheld || decision.rule == Rule::Overtaken {
+            return None;
+        }
+        let account = judge.standing(&decision.node.name)?.account;
+        Some(Self {
+            node: decision.node.clone(),
+            began: account.began?,
+            at: now,
+            by: Marker::Suppressed(account.verdict),
+        })
+    }
+
     /// Returns Kubernetes' mark, if this update brings one. The judge must not have seen it yet.
     pub(crate) fn by_kubernetes(judge: &Judge, update: &NodeSeen, now: Moment) -> Option<Self> {
         if !is_unknown(update) || update.ready.as_ref()?.reason != IN_TREE_REASON {
             return None;
         }
-        let before = judge.explain(&update.node.name)?;
-        let failure = before
-            .found
-            .filter(|found| found.verdict.reason().is_some());
-        (!is_unknown(&before.seen)).then(|| Self {
+        let (seen, standing) = (
+            judge.node(&update.node.name)?,
+            judge.standing(&update.node.name)?,
+        );
+        (!is_unknown(seen)).then(|| Self {
             node: update.node.clone(),
-            began: now.before(failure.map_or(Duration::ZERO, |found| found.evidence.stood)),
+            began: standing.account.began.unwrap_or(now),
             at: now,
             by: Marker::Kubernetes,
         })
@@ -127,6 +163,7 @@ impl Sample {
             boot_id,
             is_unknown: is_unknown(&state.seen),
             verdict: found.map(|found| found.verdict),
+            cause: state.standing.account.cause,
             reached: state.standing.heard.max(answer.map(|check| check.asked)),
             missed: missed.map(|check| check.asked),
             heartbeat: state.heartbeat,
@@ -134,6 +171,12 @@ impl Sample {
             zone: state.seen.zone,
         })
     }
+}
+
+/// Whether someone has prepared the node for an outage. A kubelet announces an unplanned shutdown too.
+pub(crate) fn is_planned(node: &NodeSeen, kube: &KubeClientHandle) -> bool {
+    let is_work = |condition| condition != &Lifecycle::GracefulNodeShutdownInProgress;
+    node.hold || node.deleting || node.lifecycle.iter().any(is_work) || kube.is_cordoned(&node.node)
 }
 
 fn is_unknown(node: &NodeSeen) -> bool {

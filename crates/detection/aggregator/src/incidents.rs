@@ -1,4 +1,4 @@
-//! Keeps the record of incidents for `swimlet history`. This module has the I/O, and [`Recorder`]
+//! Keeps the record of incidents, which dates and counts them for every command, page and metric. This module has the I/O, and [`Recorder`]
 //! the logic.
 //!
 //! The judge task only queues its marks and answers a bounded query, so a slow or failing record
@@ -18,18 +18,17 @@ use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::{Api, Client};
 use swimlet_api::v1::history::CONFIG_MAP;
-use swimlet_cluster::KubeClientHandle;
-use swimlet_cluster::connection::fault::timed;
+use swimlet_cluster::{KubeClientHandle, timed};
+use swimlet_judge::{ApiHealth, LEASE_DURATION_DEFAULT, Regime, WatchHealth};
+use swimlet_process::{Clock, catalogue};
 use swimlet_protocol::{Moment, lock};
-use swimlet_telemetry::Clock;
-use swimlet_verdict::constants::LEASE_DURATION_DEFAULT;
-use swimlet_verdict::{ApiHealth, Regime, WatchHealth};
 use tokio::sync::mpsc;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
 use crate::query::{self, JudgeQuery};
-pub(crate) use recorder::Recorder;
+use recorder::News;
+pub(crate) use recorder::{Current, Recorder, is_brief_mark};
 pub(crate) use store::Store;
 
 /// The pause between two steps of each loop, and so the precision of a return's time.
@@ -83,8 +82,12 @@ impl Task {
 
     async fn follow_judge(&self) {
         let nodes = lock(&self.recorder).nodes_to_sample();
+        // Taken first, so that the report has the decisions that led to them.
+        let pods = self.kube.take_pod_changes().into_iter();
         let query = |reply| JudgeQuery::Incidents(nodes, reply);
-        if let Some(report) = query::send(&self.queries, query).await {
+        if let Some(mut report) = query::send(&self.queries, query).await {
+            let at = |instant: Instant| self.clock.now().before(instant.elapsed());
+            report.pods = pods.map(|it| (it.node, at(it.at), it.are_ready)).collect();
             let wall_ms = Timestamp::now().as_millisecond().try_into().unwrap_or(0);
             lock(&self.recorder).handle_report(self.clock.now(), wall_ms, report);
         }
@@ -119,7 +122,16 @@ impl Task {
         if let Err(error) = &result {
             warn!(error, config_map = CONFIG_MAP, "cannot store the history");
         }
-        lock(&self.recorder).handle_synced(self.clock.now(), result);
+        let mut recorder = lock(&self.recorder);
+        recorder.handle_synced(self.clock.now(), result);
+        for news in recorder.take_news() {
+            match news {
+                News::Detected(verdict, after) => {
+                    metrics::histogram!(catalogue::DETECTION, "verdict" => verdict).record(after);
+                }
+                News::BriefMark => metrics::counter!(catalogue::BRIEF_MARKS).increment(1),
+            }
+        }
     }
 }
 

@@ -2,50 +2,43 @@
 //! the judge's requests and decisions, and serves queries from `/v1`.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use jiff::Timestamp;
 use swimlet_api::v1::backstop::Backstop;
 use swimlet_api::v1::delays;
 use swimlet_api::v1::reverts::Reverts;
 use swimlet_cluster::KubeClientHandle;
-use swimlet_cluster::writes::pods::OBSERVE_EVERY;
-use swimlet_cluster::writes::writer::schedule::Submission;
-use swimlet_protocol::{Moment, NodeName};
-use swimlet_roles::Aggregator;
-use swimlet_roles::aggregator::{Config, Input, Output};
-use swimlet_roles::member::{self, Event};
-use swimlet_telemetry::{Clock, catalogue, clock};
-use swimlet_transport::DroppedSignsOfLife;
-use swimlet_verdict::constants::UNREPORTED_AFTER;
-use swimlet_verdict::{
-    Decision, Input as JudgeInput, NodeRef, ReadyStatus, WaitingPods, WriteOutcome,
+use swimlet_judge::{
+    Decision, Input as JudgeInput, Profile, ReadyStatus, UNREPORTED_AFTER, WriteOutcome,
 };
+use swimlet_process::{Clock, catalogue, thread_cpu_time};
+use swimlet_protocol::{Moment, lock};
+use swimlet_roles::{
+    Aggregator, AggregatorConfig, AggregatorInput, AggregatorOutput, MemberEvent, MemberInput,
+};
+use swimlet_transport::DroppedSignsOfLife;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
+use super::accounts::Accounts;
 use super::history::History;
 use super::incident_report::{Mark, Marker, Report};
+use super::incidents::Recorder;
 use super::overdue::{self, OverdueGauge};
 use super::problems::Problems;
-use super::problems::diagnosis::Examiner;
 use super::query::JudgeQuery;
 use super::reverts::Marks;
 use super::sample::Sample;
 use super::suspect::Suspect;
 use super::view;
-use super::{explain, http, log, unreachable};
-use swimlet_member::activity::{Activity, Subscriber};
-use swimlet_member::handle::Handle;
+use super::{explain, http, log};
+use swimlet_member::{Activity, Handle, Subscriber};
 
 /// The time that the member's driver needs after a stall to read the packets in the kernel's queue.
 const CATCH_UP: Duration = Duration::from_millis(100);
-
-/// How often the pod marker is sent the failed nodes whose Node swimlet has not marked.
-const CONFIRM_EVERY: Duration = Duration::from_secs(1);
 
 /// How often the gauges are refreshed. A refresh reads the state of every Node.
 const GAUGES_EVERY: Duration = Duration::from_secs(5);
@@ -56,28 +49,25 @@ const MEMBER_QUEUE_MAX: usize = 65_536;
 
 /// The arguments of [`JudgeTask::new`].
 pub(crate) struct Parts {
-    /// The default mode, if observe mode sends no heartbeat requests.
-    pub(crate) mode_without_requests: Option<swimlet_verdict::Mode>,
-    pub(crate) restores_pods: bool,
-    pub(crate) config: Config,
+    pub(crate) config: AggregatorConfig,
     pub(crate) member: Handle,
-    pub(crate) member_events: mpsc::Receiver<Event>,
+    pub(crate) member_events: mpsc::Receiver<MemberEvent>,
     pub(crate) dropped_signs_of_life: DroppedSignsOfLife,
     pub(crate) kube: KubeClientHandle,
     pub(crate) kube_events: mpsc::Receiver<JudgeInput>,
-    pub(crate) waiting_pods: watch::Receiver<Arc<WaitingPods>>,
     pub(crate) queries: mpsc::Receiver<JudgeQuery>,
     pub(crate) subscriber: Subscriber,
+    pub(crate) recorder: Arc<Mutex<Recorder>>,
 }
 
 pub(crate) struct JudgeTask {
     aggregator: Aggregator,
     member: Handle,
-    member_events: mpsc::Receiver<Event>,
+    member_events: mpsc::Receiver<MemberEvent>,
     dropped_signs_of_life: DroppedSignsOfLife,
     kube: KubeClientHandle,
     kube_events: mpsc::Receiver<JudgeInput>,
-    waiting_pods: watch::Receiver<Arc<WaitingPods>>,
+    holders: watch::Receiver<Option<Arc<str>>>,
     queries: mpsc::Receiver<JudgeQuery>,
     subscriber: Subscriber,
     clock: Clock,
@@ -85,22 +75,20 @@ pub(crate) struct JudgeTask {
     history: History,
     /// The marks that the recorder of incidents has not fetched yet.
     report: Report,
-    next_confirmation: Moment,
-    restores_pods: bool,
-    next_observation: Moment,
-    /// Whether the pod marker needed signs of life the last time, so that this task wakes for the next.
-    has_absent_nodes: bool,
     next_gauges: Moment,
     marks: Marks,
     overdue: OverdueGauge,
-    problems: Problems,
+    /// The judge's counts at the last refresh of the gauges.
+    transient_outages: [u64; Profile::ALL.len()],
+    /// Only read here.
+    recorder: Arc<Mutex<Recorder>>,
 }
 
 /// Inputs for the member that its driver has not accepted yet. This task must never wait for the
 /// driver: the judge takes a late wake-up for a stall of the process, and discards its evidence.
 #[derive(Default)]
 struct MemberQueue {
-    waiting: VecDeque<member::Input>,
+    waiting: VecDeque<MemberInput>,
     dropped: u64,
 }
 
@@ -109,69 +97,58 @@ enum Next {
     Stop,
     /// Nothing to handle: inputs were sent to the member, or periodic work is due.
     Continue,
-    Input(Input),
+    Input(AggregatorInput),
     Query(JudgeQuery),
 }
 
 impl JudgeTask {
     pub(crate) fn new(parts: Parts) -> Self {
         let clock = parts.member.clock();
-        let mut aggregator = Aggregator::new(clock.now(), parts.config);
-        if let Some(default) = parts.mode_without_requests {
-            aggregator.observe_without_requests(default);
-        }
+        let mut holders = parts.kube.holders();
+        holders.mark_changed();
         Self {
-            aggregator,
+            aggregator: Aggregator::new(clock.now(), parts.config),
             member: parts.member,
             member_events: parts.member_events,
             dropped_signs_of_life: parts.dropped_signs_of_life,
             kube: parts.kube,
             kube_events: parts.kube_events,
-            waiting_pods: parts.waiting_pods,
+            holders,
             queries: parts.queries,
             subscriber: parts.subscriber,
             clock,
             member_queue: MemberQueue::default(),
             history: History::default(),
             report: Report::default(),
-            next_confirmation: clock.now(),
-            restores_pods: parts.restores_pods,
-            next_observation: clock.now(),
-            has_absent_nodes: false,
             next_gauges: clock.now(),
             marks: Marks::default(),
             overdue: OverdueGauge::default(),
-            problems: Problems::default(),
+            transient_outages: Default::default(),
+            recorder: parts.recorder,
         }
     }
 
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         // Nothing is awaited between an event and the end of the work that it causes, so the
         // difference is this task's own CPU time.
-        let mut busy_before = clock::busy();
+        let mut busy_before = thread_cpu_time();
         loop {
-            for node in self.kube.take_policy_changes() {
-                // The routes go first, because a change to enforce mode can cause a mark at once.
-                self.copy_routes(&node.name);
-                self.copy_policy(&node);
-            }
-            self.copy_waiting_pods();
             // Before the outputs, so that a decision that a drop has overtaken is withdrawn at once.
             self.restart_evidence_after_drops();
             self.drain_outputs();
-            self.sync_with_client();
-            self.observe_absent_nodes();
             self.refresh_gauges();
-            self.aggregator
-                .worked(clock::busy().saturating_sub(busy_before));
+            self.feed(AggregatorInput::Worked(
+                thread_cpu_time().saturating_sub(busy_before),
+            ));
             let next = self.next(self.aggregator.next_wake(), &stop).await;
             self.catch_up().await;
-            busy_before = clock::busy();
+            busy_before = thread_cpu_time();
             match next {
                 Next::Stop => return,
                 Next::Continue => {}
                 Next::Input(input) => {
                     self.record(&input);
+                    self.feed(AggregatorInput::MemberDelay(self.member.delay().recent()));
                     self.feed(input);
                 }
                 Next::Query(query) => self.answer(query),
@@ -186,16 +163,17 @@ impl JudgeTask {
             () = self.member.feed_first(&mut self.member_queue.waiting), if !self.member_queue.is_empty() => {
                 Next::Continue
             }
+            Ok(()) = self.holders.changed() => {
+                let holder = self.holders.borrow().as_deref().unwrap_or_default().to_owned();
+                Next::Input(AggregatorInput::LeaseHolder(holder))
+            }
             next = receive(
                 &mut self.kube_events,
                 &mut self.member_events,
                 &mut self.queries,
             ) => next,
-            () = sleep_until(self.clock.instant(wake)) => Next::Input(Input::Wake),
+            () = sleep_until(self.clock.instant(wake)) => Next::Input(AggregatorInput::Wake),
             () = sleep_until(self.clock.instant(self.next_gauges)) => Next::Continue,
-            () = sleep_until(self.clock.instant(self.next_observation)), if self.has_absent_nodes => {
-                Next::Continue
-            }
         }
     }
 
@@ -206,7 +184,7 @@ impl JudgeTask {
             warn!(
                 "the aggregator was stalled (CPU starvation or suspend); collecting evidence again"
             );
-            self.feed(Input::Wake);
+            self.feed(AggregatorInput::Wake);
             sleep(CATCH_UP).await;
         }
     }
@@ -220,44 +198,14 @@ impl JudgeTask {
                         node = name().map(|seen| seen.node.name.as_str()),
                         "dropped a sign of life; collecting evidence again"
                     );
-                    self.aggregator.restart_evidence(self.clock.now(), agent);
+                    self.feed(AggregatorInput::Client(JudgeInput::SignOfLifeDropped(
+                        agent,
+                    )));
                 }
             }
-            None => self.feed(Input::Edge(JudgeInput::Suspended {
+            None => self.feed(AggregatorInput::Client(JudgeInput::Suspended {
                 missed: Duration::ZERO,
             })),
-        }
-    }
-
-    fn sync_with_client(&mut self) {
-        let now = self.clock.now();
-        if now >= self.next_confirmation {
-            self.next_confirmation = now + CONFIRM_EVERY;
-            self.aggregator
-                .set_lease_holder(&self.kube.holder().unwrap_or_default());
-            let judge = self.aggregator.judge();
-            self.kube
-                .confirm_unreachable(|node| unreachable::is_confirmed(judge, node));
-            self.kube
-                .confirm_pod_marks(|node| judge.confirms_pod_mark(node));
-        }
-    }
-
-    fn observe_absent_nodes(&mut self) {
-        let now = self.clock.now();
-        if now >= self.next_observation {
-            self.next_observation = now + OBSERVE_EVERY;
-            let nodes = self.kube.absent_nodes();
-            self.has_absent_nodes = !nodes.is_empty();
-            self.observe(&nodes);
-        }
-    }
-
-    fn observe(&self, nodes: &[NodeRef]) {
-        if self.restores_pods && !nodes.is_empty() {
-            let (aggregator, now) = (&self.aggregator, self.clock.now());
-            let signs_of = |node: &NodeRef| aggregator.signs_of_life(now, node).unwrap_or_default();
-            self.kube.observe(nodes, signs_of);
         }
     }
 
@@ -269,7 +217,8 @@ impl JudgeTask {
             metrics::gauge!(catalogue::LATE_RATIO)
                 .set(of_member.late_ratio().max(of_judge.late_ratio()));
             view::export_verdicts(self.aggregator.judge());
-            view::export_unreported_and_transient(self.aggregator.judge());
+            let (judge, leads) = (self.aggregator.judge(), self.kube.leadership().leads());
+            view::export_unreported_and_transient(judge, leads, &mut self.transient_outages);
             view::export_client_stats(self.kube.stats());
             view::export_pods_pending(&self.kube);
             view::export_endpoints(&self.kube);
@@ -279,10 +228,7 @@ impl JudgeTask {
             view::export_regime(&regime);
             view::export_backstop(backstop);
             view::export_modes(&self.aggregator, &self.kube);
-            self.refresh_problems(backstop, now);
-            let judge = self.aggregator.judge();
-            self.kube
-                .set_answering_agents(|node| judge.is_answering(node));
+            self.refresh_problems(backstop);
             view::export_drops(&self.aggregator, self.member_queue.dropped);
         }
     }
@@ -291,9 +237,6 @@ impl JudgeTask {
         if self.kube.leadership().leads() && self.kube.readiness().is_ready() {
             self.marks.refresh(&self.aggregator, now);
             let regime = Arc::clone(&self.kube.regime().borrow());
-            let grace = regime.rule.grace_s.map(Duration::try_from_secs_f64);
-            self.aggregator
-                .set_in_tree_grace(grace.and_then(Result::ok));
             self.overdue
                 .export(overdue::nodes(&self.aggregator, &regime, now));
         } else {
@@ -304,27 +247,13 @@ impl JudgeTask {
         metrics::gauge!(catalogue::ETCD_ROLLED_BACK).set(f64::from(self.kube.is_rolled_back()));
     }
 
-    fn refresh_problems(&mut self, backstop: Backstop, now: Moment) {
-        let (judge, kube, wall) = (self.aggregator.judge(), &self.kube, Timestamp::now());
-        let examiner = Examiner {
-            judge,
-            backstop,
-            now,
-            wall,
-        };
-        let nodes = self.aggregator.nodes();
-        let nodes = nodes.map(|seen| {
-            (
-                &seen.node,
-                examiner.diagnose(seen, kube.mode(&seen.node.name)),
-            )
-        });
-        self.problems
-            .refresh(nodes, |node| kube.boot_id(node), (now, wall));
-        let Some(pods_pending) = kube.pods_pending() else {
+    fn refresh_problems(&self, backstop: Backstop) {
+        let Some(pods_pending) = self.kube.pods_pending() else {
             // Only the leader names nodes.
-            return Problems::default().export([], now);
+            return Problems::default().export();
         };
+        let mut problems = self.with_accounts(|it| Problems::of(it, &self.kube, backstop));
+        let (judge, now) = (self.aggregator.judge(), self.clock.now());
         let unreported = self.aggregator.nodes().filter(|seen| {
             (seen.ready.as_ref()).is_some_and(|ready| ready.status != ReadyStatus::Unknown)
                 && judge.unreported_for(&seen.node.name) >= Some(UNREPORTED_AFTER)
@@ -332,51 +261,21 @@ impl JudgeTask {
         let findings = (unreported.map(|seen| (&seen.node.name, "unreported")))
             .chain(pods_pending.iter().map(|node| (&node.name, "pods_pending")))
             .chain(self.marks.overdue(now).map(|name| (name, "not_reverted")));
-        self.problems.export(findings, now);
+        (problems.findings).extend(findings.map(|(name, finding)| (name.clone(), finding)));
+        problems.export();
     }
 
-    fn feed(&mut self, input: Input) {
-        let node = match &input {
-            Input::Edge(JudgeInput::Node(seen)) => Some(seen.node.clone()),
-            _ => None,
-        };
-        let rerouted = match &input {
-            Input::Edge(input) => input.rerouted_node().cloned(),
-            _ => None,
-        };
-        self.aggregator
-            .set_request_backlog(self.kube.has_request_backlog());
-        self.aggregator
-            .record_delay(self.clock.now(), self.member.delay().recent());
+    fn with_accounts<T>(&self, read: impl FnOnce(Accounts<'_>) -> T) -> T {
+        let recorder = lock(&self.recorder);
+        read(Accounts::new(
+            self.aggregator.judge(),
+            &recorder,
+            self.clock.now(),
+        ))
+    }
+
+    fn feed(&mut self, input: AggregatorInput) {
         self.aggregator.handle(self.clock.now(), input);
-        if let Some(name) = rerouted {
-            self.copy_routes(&name);
-        }
-        if let Some(node) = node {
-            self.copy_policy(&node);
-        }
-    }
-
-    fn copy_routes(&mut self, node: &NodeName) {
-        let routes = self.kube.router().routes(node);
-        self.aggregator.set_routes(self.clock.now(), node, routes);
-    }
-
-    /// Gives the judge the policy that the Node store has resolved for a node.
-    fn copy_policy(&mut self, node: &NodeRef) {
-        let policy = self.kube.policy(node);
-        if self.aggregator.judge().policy(node) != policy.as_ref() {
-            // Decisions that are still queued were made under the old policy.
-            self.drain_outputs();
-            self.aggregator.set_policy(self.clock.now(), node, policy);
-        }
-    }
-
-    fn copy_waiting_pods(&mut self) {
-        if self.waiting_pods.has_changed().unwrap_or(false) {
-            let pods = Arc::clone(&self.waiting_pods.borrow_and_update());
-            self.aggregator.set_waiting_pods(self.clock.now(), pods);
-        }
     }
 
     /// Replies to a query. The HTTP client may have disconnected meanwhile.
@@ -384,25 +283,24 @@ impl JudgeTask {
         let now = self.clock.now();
         match query {
             JudgeQuery::Verdicts(reply) => {
-                let _ = reply.send(view::verdicts(self.aggregator.judge(), &self.kube, now));
+                let _ = reply.send(self.with_accounts(|it| view::verdicts(it, &self.kube)));
             }
             JudgeQuery::Summary(reply) => {
                 let _ = reply.send(view::summary(&self.aggregator, now));
             }
-            JudgeQuery::Live(changes, reply) => {
-                let _ = reply.send(Sample::take(&self.aggregator, &self.history, changes));
+            JudgeQuery::Live(reply) => {
+                let _ = reply.send(self.with_accounts(Sample::take));
             }
             JudgeQuery::Node(name, reply) => {
-                let judge = self.aggregator.judge();
-                let mut report = explain::report(judge, &self.history, &name, now);
+                let mut report = self.with_accounts(|it| explain::report(it, &self.history, &name));
                 self.marks.explain(&name, &mut report, now);
                 let _ = reply.send(report);
             }
             JudgeQuery::Reverts(reply) => {
-                let mut reverts = Reverts::default();
-                reverts.etcd_rolled_back = self.kube.is_rolled_back();
-                reverts.overdue = self.marks.overdue(now).map(ToString::to_string).collect();
-                let _ = reply.send(reverts);
+                let _ = reply.send(Reverts {
+                    etcd_rolled_back: self.kube.is_rolled_back(),
+                    overdue: self.marks.overdue(now).map(ToString::to_string).collect(),
+                });
             }
             JudgeQuery::Suspects(reply) => {
                 let _ = reply.send(Suspect::all(self.aggregator.judge()));
@@ -420,7 +318,13 @@ impl JudgeTask {
             }
             JudgeQuery::ProvenOff(node, read_at, reply) => {
                 let is_new = !self.aggregator.judge().is_proven_off(&node);
-                let is_accepted = self.aggregator.prove_off(now, &node, read_at);
+                let proof = JudgeInput::ProvenOff {
+                    node: node.clone(),
+                    age: now.since(read_at),
+                };
+                self.feed(AggregatorInput::Client(proof));
+                let is_accepted =
+                    self.kube.leadership().leads() && self.aggregator.judge().is_proven_off(&node);
                 if is_new && is_accepted {
                     info!(node = %node.name, "the fencer has proven the machine off; no node mark delay applies");
                 }
@@ -435,24 +339,26 @@ impl JudgeTask {
     }
 
     /// Logs and counts an input, and passes it to the subscriber.
-    fn record(&mut self, input: &Input) {
+    fn record(&mut self, input: &AggregatorInput) {
         match input {
-            Input::Member(Event::Members(_)) => {
+            AggregatorInput::Member(MemberEvent::Members(_)) => {
                 warn!("the aggregator fell behind and dropped messages; collecting evidence again");
             }
-            Input::Member(Event::Mesh(event)) => {
+            AggregatorInput::Member(MemberEvent::Mesh(event)) => {
                 self.notify(|| Activity::Mesh(event.clone()));
             }
-            Input::Edge(JudgeInput::Leadership(leads)) => {
+            AggregatorInput::Client(JudgeInput::Leadership(leads)) => {
                 info!(leader = leads, "leadership changed");
                 self.notify(|| Activity::Leads(*leads));
                 metrics::gauge!(catalogue::LEADER).set(f64::from(u8::from(*leads)));
             }
-            Input::Edge(JudgeInput::Written {
+            AggregatorInput::Client(JudgeInput::Written {
                 node,
                 episode,
                 outcome,
             }) => {
+                // An alert compares these with the decisions, which are counted at once too.
+                view::export_writes(self.kube.stats());
                 let Some(decision) = self.history.record_outcome(node, *episode, *outcome) else {
                     return;
                 };
@@ -465,15 +371,14 @@ impl JudgeTask {
                 if *outcome == WriteOutcome::Written {
                     let took = mark.at.since(decision.at);
                     metrics::histogram!(catalogue::WRITE_TIME).record(took.as_secs_f64());
-                    self.problems
-                        .record_mark(&node.name, mark.at, self.kube.boot_id(node));
                 }
-                self.report.push(mark, &self.kube);
+                let (rule, judge) = (Some(decision.rule), self.aggregator.judge());
+                self.report.push(mark, rule, judge, &self.kube);
             }
-            Input::Edge(JudgeInput::Node(update)) if self.kube.leadership().leads() => {
+            AggregatorInput::Client(JudgeInput::Node(update)) if self.kube.leadership().leads() => {
                 let judge = self.aggregator.judge();
                 if let Some(mark) = Mark::by_kubernetes(judge, update, self.clock.now()) {
-                    self.report.push(mark, &self.kube);
+                    self.report.push(mark, None, judge, &self.kube);
                 }
             }
             _ => {}
@@ -483,49 +388,52 @@ impl JudgeTask {
     /// Executes all pending outputs without blocking, so that a late wake-up can only mean that the
     /// process was stalled.
     fn drain_outputs(&mut self) {
-        if let Some(host) = self.aggregator.take_silent_api_host() {
-            self.kube.leave_api_server(&host);
-        }
         while let Some(output) = self.aggregator.poll() {
             match output {
-                Output::Member(input) => self.member_queue.push(input),
-                Output::Decide(decision) => self.decide(*decision),
-                Output::ReadLease(node) => {
+                AggregatorOutput::Member(input) => self.member_queue.push(input),
+                AggregatorOutput::Decide(decision) => self.decide(*decision),
+                AggregatorOutput::Pods(node, order) => {
+                    debug!(node = %node.name, ?order, "the order for the node's pods changed");
+                    self.kube.order_pods(&node, order);
+                }
+                AggregatorOutput::OpenCases(nodes) => self.kube.set_open_cases(nodes),
+                AggregatorOutput::ReadLease(node) => {
                     if let Err(failed) = self.kube.read_lease(node) {
-                        self.feed(Input::Edge(*failed));
+                        self.feed(AggregatorInput::Client(*failed));
                     }
                 }
-                Output::RequestHeartbeat(request) => {
+                AggregatorOutput::RequestHeartbeat(request) => {
                     if let Err(failed) = self.kube.request_heartbeat(request) {
-                        self.feed(Input::Edge(*failed));
+                        self.feed(AggregatorInput::Client(*failed));
                     }
                 }
-                Output::StepDown(reason) => {
+                AggregatorOutput::RequestThroughNode(node) => {
+                    if let Err(failed) = self.kube.request_through_node(node) {
+                        self.feed(AggregatorInput::Client(*failed));
+                    }
+                }
+                AggregatorOutput::LeaveApiServer(host) => self.kube.leave_api_server(&host),
+                AggregatorOutput::Answering(nodes) => self.kube.set_answering_agents(&nodes),
+                AggregatorOutput::StepDown(reason) => {
                     log::step_down(reason);
                     self.kube.step_down();
                 }
-                Output::Stand(is_candidate) => self.kube.stand(is_candidate),
-                Output::Suspects(aggregators) => self.kube.suspect(aggregators),
-                Output::Round {
+                AggregatorOutput::Stand(is_candidate) => self.kube.stand(is_candidate),
+                AggregatorOutput::Suspects(aggregators) => self.kube.suspect(aggregators),
+                AggregatorOutput::Round {
                     subjects,
                     verifiers,
                 } => self.notify(|| Activity::Round {
                     subjects,
                     verifiers,
                 }),
-                Output::Notice(notice) => {
+                AggregatorOutput::Notice(notice) => {
                     log::notice(&notice);
                     view::count(&notice);
-                    self.problems.record_notice(&notice);
                     self.kube.notice(&notice);
                 }
             }
         }
-        let router = self.kube.router();
-        for node in router.take_failed() {
-            self.aggregator.fail_node_request(&node);
-        }
-        router.send_from(|| self.aggregator.take_node_request());
     }
 
     fn decide(&mut self, decision: Decision) {
@@ -533,7 +441,6 @@ impl JudgeTask {
             node,
             verdict,
             rule,
-            evidence,
             ..
         } = &decision;
         // An alert expects each counted decision to mark a node to end in a write to its Node.
@@ -541,23 +448,18 @@ impl JudgeTask {
             metrics::counter!(catalogue::DECISIONS, "verdict" => verdict.as_str()).increment(1);
         }
         if verdict.reason().is_some() {
-            // A failure is detected once, although its pods and its Node need a decision each.
-            let standing = self.aggregator.judge().standing(&node.name);
-            if standing.is_none_or(|standing| standing.node_mark_in.is_none()) {
-                metrics::histogram!(catalogue::DETECTION, "verdict" => verdict.as_str())
-                    .record(evidence.stood.as_secs_f64());
-            }
-            self.problems.record_failure(&decision, Timestamp::now());
             info!(node = %node.name, %verdict, %rule, evidence = decision.summary(), "node failure detected");
         } else {
             debug!(node = %node.name, %verdict, %rule, "verdict changed");
         }
-        self.observe(std::slice::from_ref(node));
+        let judge = self.aggregator.judge();
+        if let Some(mark) = Mark::suppressed(judge, &decision, self.clock.now()) {
+            self.report.push(mark, Some(*rule), judge, &self.kube);
+        }
         self.history.record_decision(self.clock.now(), &decision);
         self.notify(|| Activity::Decided(Box::new(decision.clone())));
-        let submission = Submission::of(self.aggregator.judge(), decision);
-        if let Err(failed) = self.kube.submit(submission) {
-            self.feed(Input::Edge(*failed));
+        if let Err(failed) = self.kube.submit(decision) {
+            self.feed(AggregatorInput::Client(*failed));
         }
     }
 
@@ -567,7 +469,7 @@ impl JudgeTask {
 }
 
 impl MemberQueue {
-    fn push(&mut self, input: member::Input) {
+    fn push(&mut self, input: MemberInput) {
         if self.waiting.len() < MEMBER_QUEUE_MAX {
             self.waiting.push_back(input);
         } else {
@@ -584,12 +486,12 @@ impl MemberQueue {
 /// events starves the others. Never returns once all are closed.
 async fn receive(
     kube: &mut mpsc::Receiver<JudgeInput>,
-    member: &mut mpsc::Receiver<Event>,
+    member: &mut mpsc::Receiver<MemberEvent>,
     queries: &mut mpsc::Receiver<JudgeQuery>,
 ) -> Next {
     tokio::select! {
-        Some(input) = kube.recv() => Next::Input(Input::Edge(input)),
-        Some(event) = member.recv() => Next::Input(Input::Member(event)),
+        Some(input) = kube.recv() => Next::Input(AggregatorInput::Client(input)),
+        Some(event) = member.recv() => Next::Input(AggregatorInput::Member(event)),
         Some(query) = queries.recv() => Next::Query(query),
         else => std::future::pending().await,
     }

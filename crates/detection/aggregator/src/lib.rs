@@ -4,12 +4,14 @@
 //! This crate connects the member, the judge and the Kubernetes client, signs agents' certificates,
 //! and serves `/v1`.
 
+mod accounts;
 mod auth;
-pub mod config;
+mod config;
 mod connections;
 #[cfg(feature = "test-hooks")]
 mod embedded;
 mod enrol;
+mod episodes;
 mod explain;
 mod history;
 mod http;
@@ -29,70 +31,63 @@ mod reverts;
 mod sample;
 mod suspect;
 mod units;
-mod unreachable;
 mod view;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::Context;
 use serde_json::Value;
-use swimlet_cluster::election::Timing;
-use swimlet_cluster::writes::pod_network::PodNetwork;
-use swimlet_cluster::writes::pods::PodSelectors;
-use swimlet_cluster::writes::seeds;
 use swimlet_cluster::{
     Clients, ElectionConfig, HeartbeatRequests, KubeClient, KubeClientConfig, KubeClientHandle,
-    Presence, PresenceCallback, Source, TrustStore,
+    PodNetwork, Presence, PresenceCallback, Source, Timing, TrustStore, publish_seeds,
+};
+use swimlet_judge::Config as JudgeConfig;
+use swimlet_process::{
+    Metrics, Readiness, Shutdown, admin_router, bind_admin, random_seed, serve_admin, supervise,
 };
 use swimlet_protocol::{NodeName, Role};
-use swimlet_roles::aggregator::Config as RoleConfig;
-use swimlet_telemetry::admin::{self, Metrics, Readiness};
+use swimlet_roles::AggregatorConfig as RoleConfig;
 use swimlet_transport::{Revocations, Transport};
-use swimlet_verdict::{Config as JudgeConfig, Profile};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
-use crate::config::{AggregatorCertificate, AggregatorConfig};
+use crate::config::AggregatorCertificate;
 use crate::enrol::authority::CaManager;
 use crate::enrol::group::{CLEANERS, GroupTrust, PROBES};
 use crate::enrol::registrar::Registrar;
 use auth::Authorizer;
+pub use config::AggregatorConfig;
 #[cfg(feature = "test-hooks")]
 pub use http::authentication_only;
 use judge_task::{JudgeTask, Parts};
 use network::Networks;
 use query::JudgeQuery;
 use swimlet_api::v1;
-use swimlet_member::activity::Subscriber;
-use swimlet_member::addresses::{self, Addresses};
-use swimlet_member::certificate::Lifetimes;
-use swimlet_member::handle::Handle;
-use swimlet_member::start::{self, Tasks};
-use swimlet_process::random_seed;
-use swimlet_process::supervisor::{self, Shutdown};
+use swimlet_member::{
+    ADDRESSES_READY, Addresses, Handle, Lifetimes, MemberSpec, Subscriber, Tasks, leave_mesh,
+    start_member,
+};
 
 /// The maximum number of `/v1` queries queued for the judge.
 const QUERIES_MAX: usize = 16;
 /// How often the readiness condition `mesh` is checked.
 const READINESS_EVERY: Duration = Duration::from_secs(2);
-const READY_CONDITIONS: &[&str] = &["mesh", "api", addresses::READY];
+const READY_CONDITIONS: &[&str] = &["mesh", "api", ADDRESSES_READY];
 
 /// The inputs of [`assemble`].
 pub struct Spec {
     /// Its mesh member.
-    pub member: start::Spec,
+    pub member: MemberSpec,
     /// The node it runs on.
     pub host: Option<NodeName>,
-    /// The default failure threshold.
-    pub profile: Profile,
-    /// The default time from the start of a failure to the mark of its Node.
-    pub node_mark_delay: Duration,
-    /// The settings of its Kubernetes client.
-    pub edge: KubeClientConfig,
-    /// When it sends heartbeat requests.
-    pub heartbeat_requests: HeartbeatRequests,
+    /// Whether it restores replicas when their host returns.
+    pub restores_pods: bool,
+    /// Whether it writes the condition of the pod network.
+    pub monitors_pod_network: bool,
+    /// The settings of its Kubernetes client, with the default mode and timing.
+    pub kube: KubeClientConfig,
     /// Its connections to the API server.
     pub clients: Clients,
     /// Receives its events and decisions.
@@ -100,40 +95,15 @@ pub struct Spec {
 }
 
 impl Spec {
-    fn from_config(config: &AggregatorConfig, member: start::Spec, clients: Clients) -> Self {
+    fn from_config(config: &AggregatorConfig, member: MemberSpec, clients: Clients) -> Self {
         Self {
             member,
             host: config.host.clone(),
-            profile: config.profile,
-            node_mark_delay: config.node_mark_delay,
-            edge: kube_client_config(config),
-            heartbeat_requests: config.heartbeat_requests,
+            restores_pods: config.restores_pods,
+            monitors_pod_network: config.pod_network.is_some(),
+            kube: kube_client_config(config),
             clients,
             subscriber: Subscriber::default(),
-        }
-    }
-}
-
-/// The tasks of the Kubernetes client that a setting turns on.
-#[derive(Default)]
-struct OptionalTasks {
-    pod_network: bool,
-    endpoints: bool,
-    restores: bool,
-    node_requests: bool,
-    mode_config_map: Option<NodeName>,
-    pod_selectors: PodSelectors,
-}
-
-impl OptionalTasks {
-    fn from_config(config: &AggregatorConfig) -> Self {
-        Self {
-            pod_network: config.pod_network.is_some(),
-            endpoints: config.marks_endpoints,
-            restores: config.restores_pods,
-            node_requests: config.asks_through_nodes,
-            mode_config_map: config.mode_config_map.clone(),
-            pod_selectors: config.pod_selectors.clone(),
         }
     }
 }
@@ -145,22 +115,15 @@ pub struct Aggregator {
     /// Its QUIC endpoint.
     pub transport: Transport,
     /// Its Kubernetes client.
-    pub edge: KubeClientHandle,
+    pub kube: KubeClientHandle,
     /// Stops the Kubernetes client, which releases the Lease.
     kube_stop: CancellationToken,
     kube_done: CancellationToken,
     queries: mpsc::Sender<JudgeQuery>,
+    recorder: Arc<Mutex<incidents::Recorder>>,
     /// That of nodes without a policy.
     node_mark_delay: Duration,
-}
-
-/// Builds a runtime for [`run`].
-///
-/// # Errors
-/// If no file descriptor is available.
-#[deprecated(note = "use `swimlet_transport::runtime::multi_threaded`")]
-pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
-    swimlet_transport::runtime::multi_threaded()
+    pod_network: Option<PodNetwork>,
 }
 
 /// Runs an aggregator until shutdown. `/v1/status` reports `settings` as its configuration.
@@ -171,7 +134,7 @@ pub async fn run(
 ) -> anyhow::Result<()> {
     let metrics = Metrics::install(Role::Aggregator).context("cannot set up metrics")?;
     let readiness = Readiness::new(READY_CONDITIONS);
-    let listener = admin::bind(config.member.admin_bind).await?;
+    let listener = bind_admin(config.member.admin_bind).await?;
     let mut tasks = Tasks::new(shutdown.stop_token());
     let addresses = Addresses::choose(&mut config.member)?;
     tasks.spawn_until_stop("address watch", addresses.watch(readiness.clone()));
@@ -182,8 +145,8 @@ pub async fn run(
     let reviewer = clients.separate()?;
     // Serve the liveness probe while waiting for the certificate, or the kubelet restarts the pod.
     let v1 = http::LateRoutes::default();
-    let router = v1.behind(admin::router(metrics, readiness.clone()));
-    let serve = supervisor::serve_admin(listener, router, tasks.stop.clone());
+    let router = v1.behind(admin_router(metrics, readiness.clone()));
+    let serve = serve_admin(listener, router, tasks.stop.clone());
     let mut serve = Box::pin(serve);
     let (member, ca_rotation, [network_trust, cleaner_trust]) = tokio::select! {
         member = member_spec(&config, &reviewer, &mut tasks) => member,
@@ -196,10 +159,10 @@ pub async fn run(
     tasks.spawn("admin endpoint", serve);
     let client = clients.main.clone();
     let spec = Spec::from_config(&config, member, clients);
-    let optional = OptionalTasks::from_config(&config);
-    let (aggregator, roster) = assemble_with(spec, optional, &mut tasks).await?;
+    let mut aggregator = assemble(spec, &mut tasks).await?;
+    let roster = aggregator.pod_network.take();
     if config.is_declared_external {
-        aggregator.edge.declare_external_source();
+        aggregator.kube.declare_external_source();
     }
     info!(identity = %config.member.identity, mode = %config.mode, "aggregator started");
     let networks = monitor_networks(&aggregator, &config, network_trust.zip(roster), &mut tasks);
@@ -212,22 +175,22 @@ pub async fn run(
         }),
         ..http::Sources::new(&aggregator, identity, config.profile, networks)
     };
-    let record = record_incidents(&sources, &reviewer, &config, &mut tasks);
+    let record = record_incidents(&sources, &reviewer, &config.lease_namespace, &mut tasks);
     let auth = Authorizer::new(reviewer, config.lease_namespace.clone());
     v1.set(http::router(sources, auth));
-    let (kube, member) = (aggregator.edge.clone(), aggregator.member.clone());
+    let (kube, member) = (aggregator.kube.clone(), aggregator.member.clone());
     tasks.spawn_until_stop("readiness", update_readiness(kube, member, readiness));
     let drain = || async {
         tokio::join!(record.stop(), aggregator.stop());
     };
-    supervisor::supervise(tasks.set, shutdown, drain).await
+    supervise(tasks.set, shutdown, drain).await
 }
 
 /// Starts the task behind `/v1/history`.
 fn record_incidents(
     sources: &http::Sources,
     client: &kube::Client,
-    config: &AggregatorConfig,
+    namespace: &str,
     tasks: &mut Tasks,
 ) -> Arc<incidents::Task> {
     let task = Arc::new(incidents::Task {
@@ -236,7 +199,7 @@ fn record_incidents(
         kube: sources.kube.clone(),
         queries: sources.queries.clone(),
         client: client.clone(),
-        store: incidents::Store::new(client.clone(), &config.lease_namespace).into(),
+        store: incidents::Store::new(client.clone(), namespace).into(),
     });
     tasks.spawn_until_stop("incident record", Arc::clone(&task).run());
     task
@@ -257,7 +220,7 @@ fn monitor_networks(
             bind: hosts.map(|host| (host.ip(), ports.quic()).into()).collect(),
             revocations: aggregator.transport.revocations().clone(),
             member: aggregator.member.clone(),
-            kube: aggregator.edge.clone(),
+            kube: aggregator.kube.clone(),
             cluster,
             publisher,
         };
@@ -274,7 +237,7 @@ async fn member_spec(
     client: &kube::Client,
     tasks: &mut Tasks,
 ) -> (
-    start::Spec,
+    MemberSpec,
     watch::Receiver<Option<String>>,
     [Option<GroupTrust>; 2],
 ) {
@@ -283,13 +246,13 @@ async fn member_spec(
     let listed_seeds = config.seeds_config_map.as_ref().map(|name| {
         let (found, listed) = watch::channel(Vec::new());
         let (namespace, name) = (config.lease_namespace.clone(), name.to_string());
-        let publish = seeds::publish(client.clone(), namespace, name, found, random_seed());
+        let publish = publish_seeds(client.clone(), namespace, name, found, random_seed());
         tasks.spawn_until_stop("seed publication", publish);
         listed
     });
-    let spec_with = |credentials| start::Spec {
+    let spec_with = |credentials| MemberSpec {
         listed_seeds,
-        ..start::Spec::from_config(member, credentials, 0)
+        ..MemberSpec::from_config(member, credentials, 0)
     };
     let (secret, state_dir) = match &config.certificate {
         AggregatorCertificate::Files(files) => {
@@ -312,56 +275,42 @@ async fn member_spec(
     let cleaner_trust = config.cleaner_port.map(|_| trust(CLEANERS));
     let rotation = ca.rotation();
     tasks.spawn_until_stop("certificate authority", ca.renew_forever());
-    let spec = start::Spec {
+    let spec = MemberSpec {
         enrolments: Some(enrolments),
         ..spec_with(credentials)
     };
     (spec, rotation, [network_trust, cleaner_trust])
 }
 
-/// Starts an aggregator's tasks. It selects no pod to wait for its Node.
+/// Starts the member, the judge and the Kubernetes client.
+///
+/// # Errors
+/// If the member cannot start.
 pub async fn assemble(spec: Spec, tasks: &mut Tasks) -> anyhow::Result<Aggregator> {
-    Ok(assemble_with(spec, OptionalTasks::default(), tasks)
-        .await?
-        .0)
-}
-
-async fn assemble_with(
-    spec: Spec,
-    optional: OptionalTasks,
-    tasks: &mut Tasks,
-) -> anyhow::Result<(Aggregator, Option<PodNetwork>)> {
-    let started = start::start(spec.member, tasks).await?;
+    let started = start_member(spec.member, tasks).await?;
     let member = started.handle;
-    let always_asks = spec.heartbeat_requests == HeartbeatRequests::Always;
-    let mode_without_requests = (!always_asks).then_some(spec.edge.mode);
-    let (kube, handle, kube_events) = KubeClient::new(spec.clients, spec.edge);
-    let mut kube = kube
-        .with_policy_defaults(spec.profile, spec.node_mark_delay)
-        .with_heartbeat_requests(spec.heartbeat_requests)
-        .with_routes(optional.node_requests)
-        .with_presence_callback(revoke_deleted(started.transport.revocations().clone()));
-    let pod_network = optional.pod_network.then(|| kube.monitor_pod_network());
-    if optional.endpoints {
-        kube.mark_endpoints();
-    }
-    if let Some(name) = optional.mode_config_map {
-        kube.follow_mode(name.to_string(), spec.profile, spec.node_mark_delay);
-    }
-    let waiting_pods = kube.watch_waiting_pods(optional.pod_selectors);
+    let always_asks = spec.kube.heartbeat_requests == HeartbeatRequests::Always;
+    let mode_without_requests = (!always_asks).then_some(spec.kube.mode);
+    let (profile, node_mark_delay) = (spec.kube.profile, spec.kube.node_mark_delay);
+    let (mut kube, handle, kube_events) = KubeClient::new(spec.clients, spec.kube);
+    kube.report_presence(revoke_deleted(started.transport.revocations().clone()));
+    let pod_network = spec
+        .monitors_pod_network
+        .then(|| kube.monitor_pod_network());
     let kube_stop = CancellationToken::new();
     let kube_done = CancellationToken::new();
     let running = run_kube_client(kube, kube_stop.clone(), kube_done.clone());
     tasks.spawn("Kubernetes client", running);
     let (queries, queries_receiver) = mpsc::channel(QUERIES_MAX);
     let judge_config = JudgeConfig {
-        profile: spec.profile,
-        node_mark_delay: spec.node_mark_delay,
+        profile,
+        node_mark_delay,
+        restores_pods: spec.restores_pods,
+        mode_without_requests,
         ..JudgeConfig::new(member.key())
     };
+    let recorder = Arc::default();
     let parts = Parts {
-        mode_without_requests,
-        restores_pods: optional.restores,
         config: RoleConfig {
             judge: judge_config,
             record: started.record,
@@ -372,21 +321,22 @@ async fn assemble_with(
         dropped_signs_of_life: started.transport.dropped_signs_of_life().clone(),
         kube: handle.clone(),
         kube_events,
-        waiting_pods,
         queries: queries_receiver,
         subscriber: spec.subscriber,
+        recorder: Arc::clone(&recorder),
     };
     tasks.spawn("judge", JudgeTask::new(parts).run(tasks.stop.clone()));
-    let aggregator = Aggregator {
+    Ok(Aggregator {
         member,
         transport: started.transport,
-        edge: handle,
+        kube: handle,
         kube_stop,
         kube_done,
         queries,
-        node_mark_delay: spec.node_mark_delay,
-    };
-    Ok((aggregator, pod_network))
+        recorder,
+        node_mark_delay,
+        pod_network,
+    })
 }
 
 impl Aggregator {
@@ -403,7 +353,7 @@ impl Aggregator {
 
     /// Whether it is the leader.
     pub fn leads(&self) -> bool {
-        self.edge.leadership().leads()
+        self.kube.leadership().leads()
     }
 
     /// How many kubelet ports it has reached.
@@ -415,7 +365,7 @@ impl Aggregator {
     pub async fn stop(self) {
         self.kube_stop.cancel();
         // In parallel, so that an unresponsive API server cannot prevent a graceful leave.
-        let leave = start::leave(&self.member, self.transport);
+        let leave = leave_mesh(&self.member, self.transport);
         tokio::join!(self.kube_done.cancelled(), leave);
     }
 }
@@ -429,6 +379,13 @@ fn kube_client_config(config: &AggregatorConfig) -> KubeClientConfig {
         ca,
         cluster: config.member.identity.cluster.clone(),
         mode: config.mode,
+        profile: config.profile,
+        node_mark_delay: config.node_mark_delay,
+        mode_config_map: config.mode_config_map.as_ref().map(ToString::to_string),
+        heartbeat_requests: config.heartbeat_requests,
+        asks_through_nodes: config.asks_through_nodes,
+        marks_endpoints: config.marks_endpoints,
+        pod_selectors: config.pod_selectors.clone(),
         election: ElectionConfig {
             namespace: config.lease_namespace.clone(),
             lease: config.lease_name.clone(),

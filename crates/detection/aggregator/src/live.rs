@@ -5,20 +5,21 @@
 //! rate that does not depend on the number of clients.
 
 use std::collections::BTreeMap;
+use std::mem::replace;
 use std::time::Duration;
 
+use jiff::Timestamp;
+use swimlet_judge::{Health, ReadyStatus, Verdict};
+use swimlet_process::{Clock, random_seed};
 use swimlet_protocol::{Moment, NodeName};
-use swimlet_telemetry::Clock;
 use tokio::sync::{Mutex, Semaphore, mpsc};
 use tokio::time::sleep;
 
 use super::explain;
-use super::history::Episode;
 use super::query::{self, JudgeQuery};
 use super::sample::{NodeState, Sample};
 use super::units::ms;
-use swimlet_api::v1::live::{self as v1, Cell, Head, Live, Update};
-use swimlet_process::random_seed;
+use swimlet_api::v1::live::{Cell, Episode, Head, Live, Update};
 
 /// A verdict reaches every page within a second. A sample takes milliseconds at 20,000 nodes.
 const SAMPLE_EVERY: Duration = Duration::from_millis(500);
@@ -56,9 +57,12 @@ struct State {
     /// Each Node with the revision of its last change.
     nodes: BTreeMap<NodeName, (u64, NodeState)>,
     gone: BTreeMap<NodeName, u64>,
-    /// Deletions before this revision are forgotten.
+    /// A client with an earlier revision needs the full state.
     gone_since: u64,
-    changes: u64,
+    /// Whether a leader has yet to read the record of incidents.
+    is_catching_up: bool,
+    /// The record's own revision.
+    recorded: u64,
     episodes: (u64, Vec<Episode>),
 }
 
@@ -91,12 +95,13 @@ impl LiveCache {
                 let mut state = self.state.lock().await;
                 let now = self.clock.now();
                 if state.is_due(now) {
-                    let query = |reply| JudgeQuery::Live(state.changes, reply);
-                    let sample = query::send(queries, query).await;
+                    let sample = query::send(queries, JudgeQuery::Live).await;
                     state.update(now, sample.ok_or(LiveError::Stopped)?, head());
                 }
                 let after = after.and_then(|after| self.parse_revision(after, &state));
-                if after != Some(state.revision) || now.since(started) >= LONG_POLL_TIMEOUT {
+                // A new leader reads the record within a second, and a command asks only once.
+                let has_news = after != Some(state.revision) && !state.is_catching_up;
+                if has_news || now.since(started) >= LONG_POLL_TIMEOUT {
                     let revision = format!("{:x}-{}", self.instance_id, state.revision);
                     return Ok(state.since(after, revision, now));
                 }
@@ -138,10 +143,16 @@ impl State {
             self.head = (next, head);
             self.revision = next;
         }
-        if let Some(episodes) = sample.episodes {
-            self.episodes = (next, episodes);
-            self.changes = sample.changes;
-            self.revision = next;
+        let (recorded, episodes) = sample.episodes;
+        self.episodes.1 = episodes;
+        if replace(&mut self.recorded, recorded) != recorded {
+            (self.episodes.0, self.revision) = (next, next);
+        }
+        // Without an API server no leader records, and its judge's view is the best there is.
+        let Head { leads, edge, .. } = &self.head.1;
+        let is_catching_up = !sample.has_record && *leads && edge.api_answers && edge.nodes_fresh;
+        if replace(&mut self.is_catching_up, is_catching_up) != is_catching_up {
+            (self.gone_since, self.revision) = (next, next);
         }
         for name in self.nodes.keys() {
             if !sample.nodes.contains_key(name) {
@@ -169,9 +180,13 @@ impl State {
         let is_new = |at: u64| after.is_none_or(|after| at > after);
         let mut words = StringTable::default();
         let nodes = self.nodes.iter().filter(|(_, (at, _))| is_new(*at));
-        let silent = nodes.clone().filter(|(_, (_, node))| node.is_silent);
-        let mut update = Update::default();
-        update.silent = silent.map(|(name, _)| name.to_string()).collect();
+        let wall = Timestamp::now();
+        let accounts = (nodes.clone()).filter_map(|(name, (_, node))| {
+            Some((name.to_string(), node.account.report(now, wall)?))
+        });
+        let accounts = (!self.is_catching_up).then(|| accounts.collect());
+        let silent = nodes.clone().filter(|(_, (_, node))| is_silent(node));
+        let silent = silent.map(|(name, _)| name.to_string()).collect();
         let nodes = nodes.map(|(name, (_, node_state))| {
             Cell(
                 name.to_string(),
@@ -185,11 +200,8 @@ impl State {
         });
         let nodes = nodes.collect();
         let gone = self.gone.iter().filter(|(_, at)| is_new(**at));
-        let episodes = is_new(self.episodes.0).then(|| {
-            let episodes = self.episodes.1.iter();
-            episodes.map(|episode| to_v1(episode, now)).collect()
-        });
-        update.live = Live {
+        let episodes = is_new(self.episodes.0).then(|| self.episodes.1.clone());
+        let live = Live {
             revision,
             whole: after.is_none(),
             head: self.head.1.clone(),
@@ -201,7 +213,12 @@ impl State {
             },
             episodes,
         };
-        update
+        Update {
+            live,
+            accounts,
+            silent,
+            failed_marks: Vec::new(),
+        }
     }
 }
 
@@ -224,20 +241,12 @@ impl StringTable {
     }
 }
 
-fn to_v1(episode: &Episode, now: Moment) -> v1::Episode {
-    v1::Episode {
-        verdict: episode.verdict.to_string(),
-        rule: episode.rule.to_string(),
-        outcome: episode
-            .outcome
-            .map(|outcome| explain::describe_outcome(outcome).to_owned()),
-        first_ms_ago: ms(now.since(episode.first)),
-        last_ms_ago: ms(now.since(episode.last)),
-        nodes: episode.nodes.len(),
-        ended: episode.ended,
-        ended_ms_ago: episode.ended_at.map(|at| ms(now.since(at))),
-        names: episode.names.iter().map(ToString::to_string).collect(),
-    }
+/// Whether a node is down, although neither its verdict nor its Ready condition says so.
+fn is_silent(node: &NodeState) -> bool {
+    node.account.account.health == Health::Down
+        && node.verdict.reason().is_none()
+        && node.verdict != Verdict::Withheld
+        && node.ready != Some(ReadyStatus::Unknown)
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Log lines for the judge's notices: one message for each kind, with the details as fields.
 
-use swimlet_verdict::{Brake, Notice, StepDownReason};
+use swimlet_judge::{Brake, Notice, StepDownReason};
 use tracing::{info, warn};
 
 /// Logs a notice. The Kubernetes client also records it as an Event.
@@ -88,8 +88,8 @@ pub(super) fn step_down(reason: StepDownReason) {
 mod tests {
     use std::collections::BTreeSet;
 
+    use swimlet_judge::Rule;
     use swimlet_protocol::NodeName;
-    use swimlet_verdict::Rule;
 
     use super::*;
 

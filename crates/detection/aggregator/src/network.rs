@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use swimlet_api::v1::network as v1;
-use swimlet_member::start::Tasks;
+use swimlet_member::Tasks;
 use swimlet_podnet::{Finding, Quality, Scope, Summary, Table};
 use swimlet_protocol::NodeName;
 use tokio::sync::watch;

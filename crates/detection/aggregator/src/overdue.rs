@@ -6,12 +6,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swimlet_cluster::RegimeReport;
-use swimlet_cluster::watches::regime::{ECHO_OVERDUE_AFTER, REPORT_OVERDUE_AFTER};
+use swimlet_cluster::{ECHO_OVERDUE_AFTER, REPORT_OVERDUE_AFTER, RegimeReport};
+use swimlet_judge::{Regime, RequestStatus, Verdict};
+use swimlet_process::catalogue;
 use swimlet_protocol::{Moment, NodeName};
 use swimlet_roles::Aggregator;
-use swimlet_telemetry::catalogue;
-use swimlet_verdict::{Regime, RequestStatus, Verdict};
 
 use super::{request_view, view};
 

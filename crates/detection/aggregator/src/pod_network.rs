@@ -12,15 +12,13 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use futures::FutureExt;
 use jiff::Timestamp;
-use swimlet_cluster::KubeClientHandle;
-use swimlet_cluster::writes::pod_network::{PodNetwork, Problem};
-use swimlet_member::handle::Handle;
-use swimlet_netprobe::leader::{Change, Leader, Spec};
-use swimlet_podnet::analyzer::{Input, Pod};
-use swimlet_podnet::{Kind, Scope};
+use swimlet_cluster::{KubeClientHandle, PodNetwork, PodNetworkProblem};
+use swimlet_judge::NodeUid;
+use swimlet_member::Handle;
+use swimlet_netprobe::{Change, Leader, LeaderSpec};
+use swimlet_podnet::{AnalyzerInput, Kind, Pod, Scope};
 use swimlet_protocol::{MemberKey, NodeName, Role};
 use swimlet_transport::Revocations;
-use swimlet_verdict::NodeUid;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tracing::{info, warn};
 
@@ -74,7 +72,7 @@ impl Monitor {
 
     /// Returns when leadership ends.
     async fn lead(&mut self) -> anyhow::Result<()> {
-        let spec = Spec {
+        let spec = LeaderSpec {
             credentials: self.trust.renew()?,
             identity: self.trust.identity.clone(),
             bind: self.bind.clone(),
@@ -114,7 +112,7 @@ impl Monitor {
             // A stale address would look unreachable, so no node is checked meanwhile.
             for pod in term.pods.values_mut().filter(|pod| pod.host_answers) {
                 pod.host_answers = false;
-                term.leader.handle(Input::Pod(pod.clone()));
+                term.leader.handle(AnalyzerInput::Pod(pod.clone()));
             }
             return false;
         };
@@ -129,7 +127,7 @@ impl Monitor {
             let former_uid = term.uids.insert(node.clone(), entry.uid.clone());
             if former_uid.is_some_and(|uid| uid != entry.uid) {
                 let node = node.clone();
-                term.leader.handle(Input::NodeReplaced { node });
+                term.leader.handle(AnalyzerInput::NodeReplaced { node });
             }
             let pod = Pod {
                 key: MemberKey::of(&self.trust.identity.cluster, Role::Agent, &node),
@@ -139,17 +137,17 @@ impl Monitor {
                 host_answers: entry.is_ready && alive.contains(&node),
             };
             if former.remove(&node).as_ref() != Some(&pod) {
-                term.leader.handle(Input::Pod(pod.clone()));
+                term.leader.handle(AnalyzerInput::Pod(pod.clone()));
             }
             let is_inherited = |kind: &Kind| inherited.as_deref() == Some(kind.as_str());
             if let Some(kind) = Kind::ALL.into_iter().find(is_inherited) {
                 let node = node.clone();
-                term.leader.handle(Input::Inherited { node, kind });
+                term.leader.handle(AnalyzerInput::Inherited { node, kind });
             }
             term.pods.insert(node, pod);
         }
         for Pod { key, .. } in former.into_values() {
-            term.leader.handle(Input::PodGone { key });
+            term.leader.handle(AnalyzerInput::PodGone { key });
         }
         let findings = term.leader.analyzer().findings();
         let has_finding = |node: &NodeName| {
@@ -176,7 +174,7 @@ impl Monitor {
             let uid = term.uids.get(node)?.clone();
             Some((
                 node.clone(),
-                Problem {
+                PodNetworkProblem {
                     uid,
                     reason,
                     message,

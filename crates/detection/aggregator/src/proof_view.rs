@@ -1,8 +1,8 @@
 //! Proof of life as `/v1` and the metrics show it.
 
+use swimlet_judge::{Judge, ProofStatus, RequestStatus, Standing, Verdict};
+use swimlet_process::catalogue;
 use swimlet_protocol::NodeName;
-use swimlet_telemetry::catalogue;
-use swimlet_verdict::{Judge, ProofStatus, RequestStatus, Standing, Verdict};
 
 use super::request_view;
 use super::units::NAMES_MAX;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use swimlet_api::v1;
+use swimlet_judge::NodeRef;
 use swimlet_protocol::{Moment, NodeName, Zone};
-use swimlet_verdict::NodeRef;
 use tokio::sync::{mpsc, oneshot};
 
 use super::incident_report::Report;
@@ -18,9 +18,8 @@ pub(crate) enum JudgeQuery {
     Verdicts(oneshot::Sender<v1::Verdicts>),
     /// The cluster-wide counts for `/v1/status`.
     Summary(oneshot::Sender<Summary>),
-    /// The status page's data. It includes the episodes only if the history's revision differs from
-    /// this one.
-    Live(u64, oneshot::Sender<Sample>),
+    /// The status page's data.
+    Live(oneshot::Sender<Sample>),
     /// One Node's verdict, evidence and history.
     Node(NodeName, oneshot::Sender<v1::NodeReport>),
     /// The response of `/v1/reverts`.

@@ -2,9 +2,9 @@
 
 use serde_json::Value;
 use swimlet_cluster::Mode;
+use swimlet_judge::{Judge, RequestStats, RequestStatus, Standing, Verdict};
+use swimlet_process::catalogue;
 use swimlet_protocol::{Moment, NodeName};
-use swimlet_telemetry::catalogue;
-use swimlet_verdict::{Judge, RequestStats, RequestStatus, Standing, Verdict};
 
 use super::units::{NAMES_MAX, ms};
 use swimlet_api::v1;
@@ -168,8 +168,8 @@ mod tests {
     use std::time::Duration;
 
     use serde_json::json;
+    use swimlet_judge::{NodeRef, Rule};
     use swimlet_protocol::MemberKey;
-    use swimlet_verdict::{NodeRef, Rule};
 
     use super::*;
 
@@ -194,7 +194,7 @@ mod tests {
                 in_maintenance: false,
                 heard: None,
                 summary: String::new(),
-                node_mark_in: None,
+                ..crate::suspect::tests::explained("", Verdict::Alive).standing
             };
             counts.add(&standing, *status);
         }

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swimlet_api::v1;
+use swimlet_judge::{NodeRef, ReadyCondition, ReadyStatus, Standing, Verdict};
 use swimlet_protocol::{Moment, NodeName};
 use swimlet_roles::Aggregator;
-use swimlet_verdict::{NodeRef, ReadyCondition, ReadyStatus, Standing, Verdict};
 
 /// A working kubelet reverts a mark within about 10 s.
 const OVERDUE_AFTER: Duration = Duration::from_secs(60);

@@ -6,12 +6,10 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use siphasher::sip::SipHasher24;
+use swimlet_judge::{
+    Explanation, Judge, NodeRef, PodOrder, Port, ROUNDS_MIN, ReadyCondition, ReadyStatus, Verdict,
+};
 use swimlet_protocol::Moment;
-use swimlet_verdict::constants::ROUNDS_MIN;
-use swimlet_verdict::table::Port;
-use swimlet_verdict::{Explanation, Judge, NodeRef, ReadyCondition, ReadyStatus, Verdict};
-
-use crate::unreachable;
 
 /// The leader hears a running agent every 10 s, so its host fell silent within this time of the
 /// last sign of life.
@@ -26,7 +24,8 @@ pub(crate) struct Suspect {
     pub(crate) node: NodeRef,
     /// Its Ready condition, if that is Unknown.
     pub(crate) unknown: Option<ReadyCondition>,
-    /// Whether its pods are marked while the Node waits for its delay.
+    /// Whether its replicas are marked while the Node waits for its delay, and its silence has lasted as
+    /// long as a Node's mark would need without one.
     pub(crate) is_pods_only: bool,
     /// When the silence began, if the current evidence points to `Unreachable`.
     pub(crate) silent_since: Option<Moment>,
@@ -48,28 +47,27 @@ pub(crate) struct Suspect {
 
 impl Suspect {
     pub(crate) fn all(judge: &Judge) -> Vec<Self> {
-        let (restricted, minority) = (unreachable::is_restricted(judge), judge.brakes().minority);
+        let minority = judge.brakes().minority;
         let explanations = judge.suspects().filter_map(|name| judge.explain(name));
-        let suspect = |explanation: Explanation| {
-            let is_pods_only = explanation.standing.node_mark_in.is_some()
-                && judge.confirms_pod_mark(&explanation.seen.node);
-            Self {
-                is_proven_off: judge.is_proven_off(&explanation.seen.node),
-                ..Self::new(explanation, is_pods_only, restricted, minority)
-            }
+        let suspect = |explanation: Explanation| Self {
+            is_proven_off: judge.is_proven_off(&explanation.seen.node),
+            ..Self::new(explanation, minority)
         };
         explanations.map(suspect).collect()
     }
 
-    fn new(explanation: Explanation, is_pods_only: bool, restricted: bool, minority: bool) -> Self {
+    fn new(explanation: Explanation, minority: bool) -> Self {
         let found = explanation.found.as_ref();
         let silence = found.filter(|found| found.verdict == Verdict::Unreachable);
         let unknown =
             (explanation.seen.ready.clone()).filter(|ready| ready.status == ReadyStatus::Unknown);
         let reason = unknown.as_ref().map(|ready| ready.reason.as_str());
-        let is_pods_only = is_pods_only && unknown.is_none();
+        let is_pods_only = unknown.is_none()
+            && explanation.standing.node_mark_in.is_some()
+            && explanation.pod_order == PodOrder::Mark
+            && found.is_some_and(|found| found.evidence.stood >= explanation.node_threshold);
         let is_unreachable = if is_pods_only {
-            // The judge confirms a pod mark only while the circuit breakers allow it.
+            // The judge orders that mark only while the circuit breakers allow it.
             silence.is_some_and(|found| found.ripe)
         } else if reason == Verdict::Unreachable.reason() {
             // The mark has passed the circuit breakers. A new leader needs witnesses of its own.
@@ -77,7 +75,7 @@ impl Suspect {
                 && silence.is_some_and(|found| found.evidence.rounds >= ROUNDS_MIN)
         } else {
             // Any other mark shows only that the kubelet has failed.
-            !minority && unreachable::confirms(&explanation, restricted)
+            !minority && explanation.is_confirmed_unreachable
         };
         Self {
             kubelets: explanation.seen.kubelets().collect(),
@@ -142,4 +140,4 @@ impl Suspect {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

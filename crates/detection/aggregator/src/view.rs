@@ -4,18 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use swimlet_cluster::tasks::KubeClientStats;
-use swimlet_cluster::{KubeClientHandle, RegimeReport};
-use swimlet_protocol::member::ADDRESSES_MAX;
-use swimlet_protocol::{Moment, NodeName};
-use swimlet_roles::Aggregator;
-use swimlet_telemetry::catalogue;
-use swimlet_verdict::constants::LEASE_DURATION_DEFAULT;
-use swimlet_verdict::{
-    Brake, Brakes, Judge, Mode, NodeRef, NodeSeen, Notice, Profile, ReadyStatus, Regime, Rule,
-    Silences, Standing, Verdict,
+use swimlet_cluster::{KubeClientHandle, KubeClientStats, RegimeReport};
+use swimlet_judge::{
+    Brake, Brakes, Judge, LEASE_DURATION_DEFAULT, Mode, NodeRef, NodeSeen, Notice, Profile,
+    ReadyStatus, Regime, Rule, Silences, Standing, Verdict,
 };
+use swimlet_process::catalogue;
+use swimlet_protocol::{ADDRESSES_MAX, Moment, NodeName};
+use swimlet_roles::Aggregator;
 
+use super::accounts::Accounts;
 use super::proof_view;
 use super::request_view::{self, RequestCounts};
 use super::units::{NAMES_MAX, ms};
@@ -39,7 +37,8 @@ pub(crate) struct Summary {
 }
 
 /// Builds the response of `/v1/verdicts`.
-pub(super) fn verdicts(judge: &Judge, kube: &KubeClientHandle, now: Moment) -> v1::Verdicts {
+pub(super) fn verdicts(accounts: Accounts<'_>, kube: &KubeClientHandle) -> v1::Verdicts {
+    let judge = accounts.judge;
     let names = |nodes: Vec<NodeRef>| {
         let mut names: Vec<_> = nodes.iter().map(|node| node.name.to_string()).collect();
         names.sort_unstable();
@@ -50,7 +49,7 @@ pub(super) fn verdicts(judge: &Judge, kube: &KubeClientHandle, now: Moment) -> v
         seen_alive: brakes.seen.alive,
         seen_of: brakes.seen.of,
         brakes: tripped_breakers(&brakes),
-        nodes: judge.standings().map(|s| standing(judge, s, now)).collect(),
+        nodes: judge.standings().map(|s| standing(accounts, s)).collect(),
         pods_pending: kube.pods_pending().map(names),
     }
 }
@@ -149,10 +148,12 @@ pub(super) fn is_ready(node: &NodeSeen) -> bool {
 }
 
 /// Returns one Node's verdict as `/v1` reports it.
-pub(super) fn standing(judge: &Judge, standing: Standing, now: Moment) -> v1::Standing {
+pub(super) fn standing(accounts: Accounts<'_>, standing: Standing) -> v1::Standing {
+    let Accounts { judge, now, .. } = accounts;
     let request = request_view::latest(judge, &standing.node.name);
     let proof = judge.proof_status(&standing.node.name);
     v1::Standing {
+        account: accounts.report(&standing),
         keep_lease: proof_view::needs_lease(standing.verdict, proof, request),
         heartbeat_request: Some(request_view::request(request, now)),
         name: standing.node.name.to_string(),
@@ -246,12 +247,19 @@ pub(crate) fn export_verdicts(judge: &Judge) {
 }
 
 /// Exports the unreported nodes, which reveal a stalled detector, and the transient outages that
-/// each profile would have marked.
-pub(crate) fn export_unreported_and_transient(judge: &Judge) {
+/// each profile would have marked, beyond those `seen` already. Only the leader counts those, so that their sum is right.
+pub(crate) fn export_unreported_and_transient(
+    judge: &Judge,
+    leads: bool,
+    seen: &mut [u64; Profile::ALL.len()],
+) {
     metrics::gauge!(catalogue::UNREPORTED).set(judge.unreported() as f64);
-    for (profile, count) in Profile::ALL.into_iter().zip(judge.silences().as_long_as) {
-        metrics::counter!(catalogue::HEALED, "profile" => profile.as_str()).absolute(count);
+    let counts = judge.silences().as_long_as;
+    for ((profile, count), seen) in Profile::ALL.into_iter().zip(counts).zip(*seen) {
+        let new = if leads { count.saturating_sub(seen) } else { 0 };
+        metrics::counter!(catalogue::HEALED, "profile" => profile.as_str()).increment(new);
     }
+    *seen = counts;
 }
 
 /// Exports the counters of the Kubernetes client.
@@ -260,6 +268,22 @@ pub(crate) fn export_client_stats(stats: &KubeClientStats) {
     for (code, count) in stats.client.requests() {
         metrics::counter!(catalogue::API_REQUESTS, "code" => code).absolute(count);
     }
+    let writer = &stats.writer;
+    export_writes(stats);
+    metrics::counter!(catalogue::PODS_MARKED).absolute(value(&stats.pods.marked));
+    metrics::counter!(catalogue::PODS_RESTORED).absolute(value(&stats.pods.restored));
+    for (queue, counter) in [
+        ("decisions", &writer.overflow),
+        ("events", &stats.events.overflow),
+        ("nodes", &stats.watch.overflow),
+        ("lease_reads", &stats.leases.overflow),
+    ] {
+        metrics::counter!(catalogue::QUEUE_DROPS, "queue" => queue).absolute(value(counter));
+    }
+}
+
+/// Exports the outcomes of decisions.
+pub(crate) fn export_writes(stats: &KubeClientStats) {
     let writer = &stats.writer;
     for (outcome, counter) in [
         ("written", &writer.written),
@@ -272,16 +296,8 @@ pub(crate) fn export_client_stats(stats: &KubeClientStats) {
         ("gone", &writer.gone),
         ("failed", &writer.failed),
     ] {
-        metrics::counter!(catalogue::WRITES, "outcome" => outcome).absolute(value(counter));
-    }
-    metrics::counter!(catalogue::PODS_MARKED).absolute(value(&stats.pods.marked));
-    for (queue, counter) in [
-        ("decisions", &writer.overflow),
-        ("events", &stats.events.overflow),
-        ("nodes", &stats.watch.overflow),
-        ("lease_reads", &stats.leases.overflow),
-    ] {
-        metrics::counter!(catalogue::QUEUE_DROPS, "queue" => queue).absolute(value(counter));
+        let count = counter.load(Ordering::Relaxed);
+        metrics::counter!(catalogue::WRITES, "outcome" => outcome).absolute(count);
     }
 }
 
@@ -401,7 +417,7 @@ mod tests {
                 in_maintenance,
                 heard: None,
                 summary: String::new(),
-                node_mark_in: None,
+                ..crate::suspect::tests::explained("", Verdict::Alive).standing
             };
             let suspected = Standing {
                 suspected: true,
@@ -466,6 +482,6 @@ mod tests {
         let mut metrics = catalogue::ALL.iter();
         let requests = metrics.find(|metric| metric.name == catalogue::API_REQUESTS);
         let codes = requests.unwrap().labels[0].values;
-        assert_eq!(codes, swimlet_cluster::connection::client::CODES);
+        assert_eq!(codes, swimlet_cluster::STATUS_CODES);
     }
 }

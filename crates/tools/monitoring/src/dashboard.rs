@@ -1,8 +1,9 @@
 //! The collapsed rows of the dashboard, for diagnosis. [`crate::grafana`] adds the first screen.
 //!
-//! Every query filters by the dashboard variable `cluster`. As in the alerts, node counts come from the
-//! leading aggregator. A stacked panel drops its zeros, which would fill its legend, and events are
-//! counted for each step, because a rate makes one mark read as 0.02.
+//! Every query filters by the dashboard variable `cluster`. As in the alerts, gauges come from the
+//! leading aggregator. Counters are summed, because whichever aggregator leads counts an incident once.
+//! A stacked panel drops its zeros, which would fill its legend, and events are counted for each step,
+//! because a rate makes one mark read as 0.02.
 
 mod connections;
 mod fencing;

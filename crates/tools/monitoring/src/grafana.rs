@@ -3,7 +3,7 @@
 mod overview;
 
 use serde_json::{Value, json};
-use swimlet_telemetry::catalogue;
+use swimlet_process::catalogue;
 
 use crate::dashboard::{Bound, Dashboard, Kind, Panel, Row, Unit};
 use crate::query::selectors;
@@ -52,7 +52,7 @@ struct Grid {
 
 /// The dashboard's file.
 #[must_use]
-pub fn json(dashboard: &Dashboard) -> String {
+pub(crate) fn json(dashboard: &Dashboard) -> String {
     let mut text = format!("{:#}", model(dashboard));
     text.push('\n');
     text
@@ -82,7 +82,7 @@ pub fn model(dashboard: &Dashboard) -> Value {
         "links": [{
             "title": "Runbooks",
             "type": "link",
-            "url": crate::alert::RUNBOOKS,
+            "url": concat!(env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/operate/alerts.md"),
             "targetBlank": true,
             "icon": "doc",
         }],

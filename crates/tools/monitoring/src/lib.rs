@@ -8,13 +8,17 @@
 //!
 //! Tests check that the files are current, and that every [`query`] names existing metrics.
 
-pub mod alert;
-pub mod alerts;
-pub mod dashboard;
-pub mod grafana;
-pub mod query;
-pub mod reference;
-pub mod rules;
+mod alerts;
+mod dashboard;
+mod grafana;
+mod query;
+mod reference;
+
+pub use alerts::all as all_alerts;
+pub use dashboard::{SWIMLET, queries};
+pub use grafana::model as grafana_model;
+pub use query::{Selector, selectors};
+pub use reference::renewed as renewed_reference;
 
 /// A generated file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,11 +38,11 @@ pub fn artifacts() -> Vec<Artifact> {
     vec![
         Artifact {
             path: "daemonset/monitoring/prometheusrule.yaml",
-            content: rules::wrap(include_str!("../../../daemonset/monitoring/alerts.yaml")),
+            content: alerts::prometheus_rule(),
         },
         Artifact {
             path: "daemonset/monitoring/dashboard.json",
-            content: grafana::json(&dashboard::SWIMLET),
+            content: grafana::json(&SWIMLET),
         },
     ]
 }

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use swimlet_telemetry::catalogue::{ALL, Kind, Label, Metric, On, cleaner, fencer, pod_network};
+use swimlet_process::catalogue::{ALL, Kind, Label, Metric, On, cleaner, fencer, pod_network};
 
 const HEAD: &str = "| name | kind | labels | on | meaning |\n| --- | --- | --- | --- | --- |\n";
 /// More values than this are listed under the table.

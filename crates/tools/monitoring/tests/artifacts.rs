@@ -16,14 +16,14 @@ use std::path::Path;
 
 use common::{is_history, pages, read};
 use serde_json::Value;
-use swimlet_monitoring::alerts;
-use swimlet_monitoring::dashboard::SWIMLET;
-use swimlet_monitoring::query::{Selector, selectors};
-use swimlet_monitoring::{REFERENCE_PAGE, artifacts, grafana, reference};
-use swimlet_telemetry::catalogue::{
+use swimlet_judge::{Brake, Verdict};
+use swimlet_monitoring::{
+    REFERENCE_PAGE, SWIMLET, Selector, all_alerts, artifacts, grafana_model, renewed_reference,
+    selectors,
+};
+use swimlet_process::catalogue::{
     ALL, IN_MAINTENANCE, Kind, Metric, On, SUSPECT, cleaner, fencer, pod_network,
 };
-use swimlet_verdict::{Brake, Verdict};
 
 #[test]
 fn generated_files_are_current() {
@@ -44,7 +44,7 @@ fn generated_files_are_current() {
         );
     }
     let page = read(REFERENCE_PAGE);
-    let new = reference::renewed(&page).unwrap();
+    let new = renewed_reference(&page).unwrap();
     assert_eq!(
         page, new,
         "the metrics page is out of date: cargo run -p swimlet-monitoring"
@@ -58,26 +58,36 @@ fn the_prometheus_rule_object_matches_the_rules_file() {
     let plain = yaml("daemonset/monitoring/alerts.yaml");
     let object = yaml("daemonset/monitoring/prometheusrule.yaml");
     assert_eq!(object["spec"]["groups"], plain["groups"]);
-    let rules = plain["groups"][0]["rules"].as_array().unwrap();
-    assert_eq!(rules.len(), alerts::ALL.len());
-    for (rule, alert) in rules.iter().zip(alerts::ALL) {
-        assert_eq!(rule["annotations"]["runbook_url"], alert.runbook());
-        assert_eq!(
-            rule["expr"].as_str().unwrap().trim_end(),
-            alert.expression()
-        );
+}
+
+/// An AlertmanagerConfig matches only the alerts of its own namespace.
+#[test]
+fn every_alert_has_the_label_namespace() {
+    let rules: Value = serde_saphyr::from_str(&read("daemonset/monitoring/alerts.yaml")).unwrap();
+    for rule in rules["groups"][0]["rules"].as_array().unwrap() {
+        let name = &rule["alert"];
+        assert_eq!(rule["labels"]["namespace"], "swimlet-system", "{name}");
     }
 }
 
 #[test]
 fn each_alert_is_tested_both_ways_and_has_a_runbook() {
     let runbooks = read("docs/operate/alerts.md");
-    let mut names = BTreeSet::new();
-    for alert in alerts::ALL {
-        let name = alert.name;
+    let tests: Value =
+        serde_saphyr::from_str(&read("daemonset/monitoring/alerts.test.yaml")).unwrap();
+    let cases = tests["tests"].as_array().unwrap().iter();
+    let cases = cases.filter_map(|test| test["alert_rule_test"].as_array());
+    let (alerts, mut names) = (all_alerts().unwrap(), BTreeSet::new());
+    for alert in &alerts {
+        let name = alert.name.as_str();
         assert!(names.insert(name), "two alerts are called {name}");
         assert!(name.starts_with("Swimlet"), "{name}");
-        let fires = |wanted: bool| alert.cases.iter().any(|c| c.fires.is_some() == wanted);
+        let anchor = format!("/docs/operate/alerts.md#{}", name.to_ascii_lowercase());
+        assert!(alert.runbook.ends_with(&anchor), "{name}");
+        let fires = |wanted: bool| {
+            let mut own = cases.clone().flatten().filter(|it| it["alertname"] == name);
+            own.any(|case| case["exp_alerts"][0].is_object() == wanted)
+        };
         assert!(fires(true), "{name} has no case in which it fires");
         assert!(fires(false), "{name} has no case in which it is silent");
         let heading = format!("\n## {name}\n");
@@ -91,15 +101,14 @@ fn each_alert_is_tested_both_ways_and_has_a_runbook() {
 
 #[test]
 fn queries_name_metrics_and_labels_of_the_catalogue() {
-    for alert in alerts::ALL {
-        let expr = alert.expression();
-        let found = selectors(&expr);
+    for alert in all_alerts().unwrap() {
+        let found = selectors(&alert.expression);
         assert!(
             !found.is_empty(),
             "{} selects no swimlet metric",
             alert.name
         );
-        check(&found, alert.name);
+        check(&found, &alert.name);
     }
     for panel in panels::all() {
         let title = panel["title"].as_str().unwrap();
@@ -152,7 +161,7 @@ fn pages_name_metrics_of_the_catalogue() {
 
 #[test]
 fn panels_fill_the_grid_without_overlap() {
-    let model = grafana::model(&SWIMLET);
+    let model = grafana_model(&SWIMLET);
     let top = &model["panels"];
     let mut ids = BTreeSet::new();
     for grid in panels::items(top).map(|row| &row["panels"]).chain([top]) {
@@ -172,7 +181,7 @@ fn panels_fill_the_grid_without_overlap() {
 
 #[test]
 fn at_most_15_panels_are_open_and_they_read_no_series_of_an_agent() {
-    let model = grafana::model(&SWIMLET);
+    let model = grafana_model(&SWIMLET);
     for row in panels::items(&model["panels"]).filter(|panel| panel["type"] == "row") {
         assert_eq!(row["collapsed"], true, "{}", row["title"]);
     }
@@ -232,10 +241,13 @@ fn the_table_of_nodes_has_words_for_every_verdict_and_state() {
         .iter()
         .find(|panel| panel["title"] == "Nodes that need attention");
     let columns = table.unwrap()["fieldConfig"]["overrides"].to_string();
-    let labels = known("swimlet_node_problem_start_time_seconds")
-        .unwrap()
-        .labels;
-    for value in labels.iter().flat_map(|label| label.values) {
+    let labels = [
+        "swimlet_node_problem_start_time_seconds",
+        "swimlet_node_down_start_time_seconds",
+    ];
+    let labels = labels.iter().flat_map(|name| known(name).unwrap().labels);
+    let shown = labels.filter(|label| ["verdict", "cause", "state"].contains(&label.name));
+    for value in shown.flat_map(|label| label.values) {
         assert!(columns.contains(&format!("\"{value}\":{{")), "{value}");
     }
 }

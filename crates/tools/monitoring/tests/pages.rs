@@ -10,30 +10,32 @@ use std::path::Path;
 use common::{files, is_history, pages, read, root};
 
 /// The folder with the tests for each test name prefix.
-const TEST_FOLDERS: [(&str, &str); 19] = [
-    ("mesh", "crates/mesh"),
-    ("verdict", "crates/verdict"),
-    ("roles", "crates/roles"),
-    ("protocol", "crates/protocol"),
-    ("transport", "crates/transport"),
-    ("sim", "crates/sim"),
-    ("cluster", "crates/cluster"),
-    ("contract", "crates/cluster/tests/contract"),
-    ("admission", "crates/cluster/tests/admission"),
-    ("real", "crates/cluster/tests/real"),
+const TEST_FOLDERS: [(&str, &str); 20] = [
+    ("mesh", "crates/detection/mesh"),
+    ("judge", "crates/detection/judge"),
+    ("roles", "crates/detection/roles"),
+    ("protocol", "crates/detection/protocol"),
+    ("transport", "crates/detection/transport"),
+    ("sim", "tests/sim"),
+    ("client", "crates/detection/client"),
+    ("cluster", "crates/detection/cluster"),
+    ("contract", "crates/detection/cluster/tests/contract"),
+    ("admission", "crates/detection/cluster/tests/admission"),
+    ("real", "crates/detection/cluster/tests/real"),
     ("swimlet", "crates/swimlet"),
-    ("member", "crates/member"),
-    ("agent", "crates/agent"),
-    ("aggregator", "crates/aggregator"),
-    ("cleaner", "crates/cleaner"),
-    ("cli", "crates/cli"),
-    ("fence", "crates/fence"),
-    ("fencer", "crates/fencer"),
+    ("member", "crates/detection/member"),
+    ("agent", "crates/detection/agent"),
+    ("aggregator", "crates/detection/aggregator"),
+    ("cleaner", "crates/add-ons/cleaner"),
+    ("cli", "crates/tools/cli"),
+    ("fence", "crates/add-ons/fence"),
+    ("fencer", "crates/add-ons/fencer"),
     ("e2e", "tests/e2e/tests/e2e"),
 ];
 
 /// Names from other projects, and placeholders.
-const FOREIGN_NAMES: [&str; 12] = [
+const FOREIGN_NAMES: [&str; 13] = [
+    "--disable-eviction",
     "ExternalNodeLivenessDetection",
     "ImagePullBackOff",
     "SWIMLET_KEY",
@@ -280,4 +282,28 @@ fn names_on_the_pages_are_names_in_the_code() {
         );
     }
     assert!(unknown.is_empty(), "{unknown:#?}");
+}
+
+/// Helm 4 refuses to upgrade a field that kubectl has changed.
+#[test]
+fn no_command_changes_a_workload_or_the_settings_behind_helms_back() {
+    let verbs = ["rollout undo", " scale ", " edit ", " patch ", " set "];
+    let objects = [
+        "swimlet-agent",
+        "swimlet-aggregator",
+        "swimlet-fencer",
+        "configmap swimlet ",
+    ];
+    let mut found = Vec::new();
+    for (page, text) in pages().into_iter().filter(|(page, _)| !is_history(page)) {
+        let commands = parts(&text).1.into_iter();
+        let changes = commands.filter(|command| {
+            let names_object = objects.iter().any(|object| command.contains(object));
+            command.contains("kubectl")
+                && verbs.iter().any(|verb| command.contains(verb))
+                && (names_object || command.contains("undo"))
+        });
+        found.extend(changes.map(|command| format!("{page}: {command}")));
+    }
+    assert!(found.is_empty(), "{found:#?}");
 }

@@ -1,12 +1,13 @@
 //! One suspected node, and the order that follows from its state.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt;
 use swimlet_cleaner::{Failure, NodeState, Outage};
 use swimlet_process::random_seed;
 use swimlet_protocol::Moment;
@@ -36,10 +37,12 @@ pub(super) enum Addresses {
 /// The content of each order that one silence can cause.
 pub(super) struct Listed {
     host_addresses: Arc<[IpAddr]>,
-    /// The orders that can precede the one for all pods, with random IDs. No later leader needs to
+    /// It randomises the IDs of the orders that precede the one for all pods. No later leader needs to
     /// continue them, because no pod is deleted that early.
-    api_server: (u64, Peers),
-    without_waiting_pods: (u64, Peers),
+    early_id: u64,
+    api_server: Peers,
+    /// Each pod by its namespace and name, because its replicas are known only once they are marked.
+    pods: Vec<((String, String), Peers)>,
     all: Peers,
 }
 
@@ -55,23 +58,38 @@ impl Listed {
     pub(super) fn new(
         suspect: &Suspect,
         listing: &Listing,
-        waits: impl Fn(&Pod) -> bool,
         of_nodes: &HashMap<IpAddr, usize>,
     ) -> Self {
         let (kubelets, api_port) = (&suspect.kubelets, listing.api_port);
-        let leaving = listing.pods.iter().filter(|pod| !waits(pod));
+        let pods = listing.pods.iter().map(|pod| {
+            let name = (pod.namespace().unwrap_or_default(), pod.name_any());
+            (
+                name,
+                Peers::new([pod].into_iter(), None, kubelets, of_nodes),
+            )
+        });
         Self {
             host_addresses: peers::host_addresses(kubelets, of_nodes),
-            api_server: (
-                random_seed(),
-                Peers::new([].iter(), api_port, kubelets, of_nodes),
-            ),
-            without_waiting_pods: (
-                random_seed(),
-                Peers::new(leaving, api_port, kubelets, of_nodes),
-            ),
+            early_id: random_seed(),
+            api_server: Peers::new([].iter(), api_port, kubelets, of_nodes),
+            pods: pods.collect(),
             all: Peers::new(listing.pods.iter(), api_port, kubelets, of_nodes),
         }
+    }
+
+    /// Returns the ID and the content of the order for the API server and these replicas.
+    fn early(&self, replicas: &BTreeSet<(String, String)>) -> (u64, Peers) {
+        let pods = self.pods.iter().filter(|(name, _)| replicas.contains(name));
+        let parts = std::iter::once(&self.api_server).chain(pods.map(|(_, peers)| peers));
+        let peers = Peers {
+            pod_addresses: (parts.clone())
+                .flat_map(|part| part.pod_addresses.iter().copied())
+                .collect(),
+            host_ports: (parts.flat_map(|part| part.host_ports.iter().copied())).collect(),
+        };
+        let mut id = DefaultHasher::new();
+        (self.early_id, &peers.pod_addresses, &peers.host_ports).hash(&mut id);
+        (id.finish(), peers)
     }
 }
 
@@ -89,12 +107,12 @@ impl Case {
 
     /// Returns the node's entry for the ledger.
     ///
-    /// A wrongly closed connection to an API server costs its client little, so those follow the
-    /// pods' mark. All others wait for a node mark delay that the operator has set. A delay that
-    /// only a waiting pod causes protects only the pods that wait.
+    /// A wrongly closed connection costs its client little if another server can take over. So those to
+    /// an API server and to the marked `replicas` go first, and all others wait for the node mark delay.
     pub(super) fn outage(
         &self,
         controls: Controls,
+        replicas: &BTreeSet<(String, String)>,
         now: Moment,
         wall: Timestamp,
     ) -> Option<Outage> {
@@ -103,18 +121,17 @@ impl Case {
         };
         let silent_for = self.silent_for(controls.node_mark_delay, now, wall)?;
         // Kubernetes marks the Node before a long delay has ended.
-        let is_delayed = silent_for < controls.node_mark_delay && !suspect.is_proven_off;
-        let early = match (suspect.is_pods_only, is_delayed) {
-            (true, _) if controls.node_mark_delay.is_zero() => Some(&listed.without_waiting_pods),
-            (true, _) | (false, true) => Some(&listed.api_server),
-            (false, false) => None,
-        };
-        let (id, peers) = match early {
-            Some((id, peers)) => (*id, peers),
-            None => (suspect.order_id()?, &listed.all),
+        let is_delayed = silent_for < controls.node_mark_delay
+            && !suspect.is_proven_off
+            && !suspect.unknown.as_ref().is_some_and(|mark| mark.ours);
+        let is_early = suspect.is_pods_only || is_delayed;
+        let (id, peers) = if is_early {
+            listed.early(replicas)
+        } else {
+            (suspect.order_id()?, listed.all.clone())
         };
         let has_ports = suspect.is_port_silent && !peers.host_ports.is_empty();
-        let has_nothing_yet = early.is_some() && !has_ports && peers.pod_addresses.is_empty();
+        let has_nothing_yet = is_early && !has_ports && peers.pod_addresses.is_empty();
         let mut outage = Outage::from(Failure {
             id,
             node: suspect.node.name.clone(),
@@ -125,12 +142,12 @@ impl Case {
                 is_enforced: controls.is_enforced,
             },
             silent_for,
-            addresses: Arc::clone(&peers.pod_addresses),
+            addresses: peers.pod_addresses,
         });
         outage.is_pods_only = suspect.is_pods_only;
         if has_ports {
             outage.host_addresses = Arc::clone(&listed.host_addresses);
-            outage.host_ports = Arc::clone(&peers.host_ports);
+            outage.host_ports = peers.host_ports;
         }
         Some(outage)
     }

@@ -11,14 +11,12 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
-use kube::ResourceExt;
 use kube::api::{Api, ListParams, VersionMatch};
 use swimlet_cleaner::{Outage, SILENCE_MAX};
-use swimlet_cluster::connection::fault::timed;
-use swimlet_cluster::{Fault, KubeClientHandle, Mode};
+use swimlet_cluster::{Fault, KubeClientHandle, Mode, timed};
+use swimlet_judge::{NodeRef, NodeUid};
+use swimlet_process::Clock;
 use swimlet_protocol::{Moment, NodeName};
-use swimlet_telemetry::Clock;
-use swimlet_verdict::{NodeRef, NodeUid};
 use tokio::sync::mpsc;
 use tokio::time::sleep_until;
 use tracing::warn;
@@ -70,7 +68,7 @@ impl Issuer {
     pub(super) fn new(aggregator: &Aggregator, client: kube::Client, ledger: SharedLedger) -> Self {
         Self {
             queries: aggregator.queries.clone(),
-            kube: aggregator.edge.clone(),
+            kube: aggregator.kube.clone(),
             clock: aggregator.member.clock(),
             default_delay: aggregator.node_mark_delay,
             client,
@@ -171,7 +169,8 @@ impl Issuer {
             is_paused: self.kube.pause().is_some(),
             is_enforced: self.kube.mode(&node.name) == Mode::Enforce,
         };
-        case.outage(controls, now, Timestamp::now())
+        let replicas = self.kube.marked_replicas(node);
+        case.outage(controls, &replicas, now, Timestamp::now())
     }
 
     fn start_list(&mut self) -> Option<BoxFuture<'static, ListResult>> {
@@ -203,18 +202,13 @@ impl Issuer {
         let of_nodes = self
             .node_addresses
             .get_or_insert_with(|| self.kube.node_addresses());
-        let selectors = self.kube.pod_selectors();
-        let waits = |pod: &Pod| selectors.waits(pod.labels(), pod.annotations());
         if let Some(case) = self.cases.get_mut(&node.uid)
             && let Addresses::Listing { failures } = case.addresses
         {
             case.addresses = match listing {
-                Ok(listing) => Addresses::Listed(Box::new(Listed::new(
-                    &case.suspect,
-                    &listing,
-                    waits,
-                    of_nodes,
-                ))),
+                Ok(listing) => {
+                    Addresses::Listed(Box::new(Listed::new(&case.suspect, &listing, of_nodes)))
+                }
                 Err(error) => {
                     warn!(%node, %error, "cannot list the node's pods for the connection cleaners; retrying");
                     self.next_list = self.clock.now() + error.retry_after().unwrap_or(LIST_RETRY);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
-use swimlet_telemetry::catalogue;
+use swimlet_process::catalogue;
 
 /// Two for each of 1,000 pods.
 const ADDRESSES_PER_NODE_MAX: usize = 2_000;

@@ -7,19 +7,15 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use jiff::Timestamp;
 use swimlet_cluster::{Backoff, KeptCa, TrustError, TrustStore};
+use swimlet_process::{Clock, random_seed};
 use swimlet_protocol::{Identity, Moment};
-use swimlet_telemetry::Clock;
-use swimlet_transport::Credentials;
-use swimlet_transport::ca::Authority;
+use swimlet_transport::{Authority, Credentials};
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::rotation::{self, Inputs};
-use swimlet_member::certificate::CertificateFile;
-use swimlet_member::certificate::{Lifetimes, RETRY_DELAYS};
-use swimlet_member::state::{replace_file, wall_clock};
-use swimlet_process::random_seed;
+use swimlet_member::{CertificateFile, Lifetimes, RETRY_DELAYS, replace_file, wall_clock};
 
 /// The current CA; `None` until it has been read from the API server.
 pub(super) type CurrentCa = watch::Receiver<Option<Arc<Authority>>>;
@@ -225,7 +221,7 @@ impl CaManager {
         ensure!(
             may_create,
             "the Secret is empty, but a running aggregator may still restore it; to replace the \
-             CA, first scale the aggregators to 0"
+             CA, follow docs/operate/certificates.md#replace-a-compromised-ca"
         );
         let authority = Authority::new(&self.identity.cluster)?;
         Ok(KeptCa {

@@ -6,10 +6,8 @@ use std::time::Duration;
 
 use anyhow::Context;
 use kube::Client;
-use swimlet_member::certificate::CertificateFile;
-use swimlet_member::start::Tasks;
-use swimlet_protocol::Identity;
-use swimlet_protocol::identity::identity_in;
+use swimlet_member::{CertificateFile, Tasks};
+use swimlet_protocol::{Identity, identity_in};
 use swimlet_transport::{Credentials, Enrolment};
 use tokio::sync::mpsc;
 

@@ -7,12 +7,10 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use kube::Client;
-use swimlet_cluster::certificates::tokens;
+use swimlet_cluster::{node_exists, node_of_token, review_token};
+use swimlet_process::Clock;
 use swimlet_protocol::{ClusterId, Identity, Role};
-use swimlet_telemetry::Clock;
-use swimlet_transport::Enrolment;
-use swimlet_transport::ca::Subject;
-use swimlet_transport::enrol::Proof;
+use swimlet_transport::{EnrolProof, Enrolment, Subject};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
@@ -115,12 +113,12 @@ impl Signer {
         }
     }
 
-    async fn sign(&self, proof: &Proof, remote: IpAddr) -> anyhow::Result<(Identity, String)> {
+    async fn sign(&self, proof: &EnrolProof, remote: IpAddr) -> anyhow::Result<(Identity, String)> {
         let ca = self.ca.borrow().clone();
         let ca = ca.context("this aggregator has not loaded the CA yet; try again")?;
-        let user = tokens::review(&self.client, &proof.token, AUDIENCE).await?;
-        let node = tokens::node_of(&user, &self.account)?;
-        tokens::is_there(&self.client, &node).await?;
+        let user = review_token(&self.client, &proof.token, AUDIENCE).await?;
+        let node = node_of_token(&user, &self.account)?;
+        node_exists(&self.client, &node).await?;
         if !self
             .used_tokens
             .try_use(&proof.token, remote, self.clock.now())

@@ -15,9 +15,9 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use swimlet_cluster::KeptCa;
-use swimlet_transport::ca::Authority;
+use swimlet_transport::Authority;
 
-use swimlet_member::certificate::Lifetimes;
+use swimlet_member::Lifetimes;
 
 const PEM_END: &str = "-----END CERTIFICATE-----";
 
@@ -172,7 +172,7 @@ impl FromStr for Rotation {
             anyhow::anyhow!(
                 "invalid annotation {}={text:?}; restore its previous value, or remove it to keep \
                  the current certificates",
-                swimlet_cluster::certificates::trust::ROTATION_ANNOTATION
+                swimlet_cluster::ROTATION_ANNOTATION
             )
         })
     }
@@ -259,7 +259,7 @@ mod tests {
     fn rotation_starts_automatically_a_year_before_expiry() {
         let old = stored(&authority());
         let day = 86_400;
-        let now = Timestamp::try_from(swimlet_member::state::wall_clock()).unwrap();
+        let now = Timestamp::try_from(swimlet_member::wall_clock()).unwrap();
         let after = |days: i64| Inputs {
             now: now + jiff::SignedDuration::from_secs(days * day),
             ..inputs(0, 0, false)

@@ -11,20 +11,16 @@ use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret, ServiceAccount};
 use kube::Client;
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use serde_json::json;
-use swimlet_cluster::certificates::trust;
-use swimlet_cluster::election::Timing;
 use swimlet_cluster::{
-    Clients, ElectionConfig, HeartbeatRequests, KeptCa, KubeClientConfig, Mode, TrustStore,
+    CA_CERTIFICATES, Clients, ElectionConfig, KeptCa, KubeClientConfig, Mode, ROTATE_ANNOTATION,
+    Timing, TrustStore,
 };
+use swimlet_fake_api::{FakeApi, HollowKubelet, KubeletSpec, Options, Verb, claim_subnet};
 use swimlet_fixtures::wait::Poll;
 use swimlet_mesh::Event as MeshEvent;
-use swimlet_protocol::name::NODE_NAME_BYTES_MAX;
-use swimlet_protocol::{Identity, Role};
-use swimlet_standin::{HollowKubelet, KubeletSpec, Options, Standin, Verb, claim_subnet};
-use swimlet_telemetry::admin::Readiness;
-use swimlet_transport::ca::Authority;
-use swimlet_transport::{Credentials, Transport};
-use swimlet_verdict::Profile;
+use swimlet_process::Readiness;
+use swimlet_protocol::{Identity, NODE_NAME_BYTES_MAX, Role};
+use swimlet_transport::{Authority, Credentials, Transport};
 use temp_dir::TempDir;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
@@ -34,15 +30,11 @@ use super::authority::{CaManager, CurrentCa};
 use super::registrar::Registrar;
 use super::*;
 use crate::{self as aggregator, Aggregator};
-use swimlet_agent::config::EnrolmentFiles;
-use swimlet_agent::enrol::Enroller;
-use swimlet_agent::{self as agent, SelfChecks};
-use swimlet_member::activity::{Activity, Notification, Subscriber};
-use swimlet_member::certificate::Lifetimes;
-use swimlet_member::config::{Seed, mesh_port};
-use swimlet_member::handle::Handle;
-use swimlet_member::start::{self, Tasks};
-use swimlet_member::state::{replace_file, wall_clock};
+use swimlet_agent::{self as agent, Enroller, EnrolmentFiles, SelfChecks};
+use swimlet_member::{
+    Activity, Handle, Lifetimes, MemberSpec, Notification, Seed, Subscriber, Tasks, mesh_port,
+    replace_file, wall_clock,
+};
 
 const NAMESPACE: &str = "swimlet-system";
 const CA: &str = "swimlet-ca";
@@ -67,7 +59,7 @@ const LIFETIMES: Lifetimes = Lifetimes {
 
 /// A mesh with its fake API server and kubelets.
 struct Cluster {
-    standin: Standin,
+    fake_api: FakeApi,
     admin: Client,
     dir: TempDir,
     octet: u8,
@@ -88,12 +80,12 @@ impl Cluster {
             namespaces: vec![NAMESPACE.to_owned()],
             ..Options::default()
         };
-        let standin = Standin::start(options).await.unwrap();
-        let admin = standin.client_named("test").unwrap();
+        let fake_api = FakeApi::start(options).await.unwrap();
+        let admin = fake_api.client_named("test").unwrap();
         let dir = TempDir::with_prefix(name).unwrap();
         let (subscriber, notifications) = mpsc::channel(65_536);
         let mut cluster = Self {
-            standin,
+            fake_api,
             admin,
             dir,
             octet: claim_subnet(192..=223).unwrap(),
@@ -131,7 +123,7 @@ impl Cluster {
         self.tasks.spawn_until_stop("projection", async move {
             loop {
                 let data = bundles.get(CA).await.unwrap().data.unwrap_or_default();
-                if let Some(text) = data.get(trust::CERTIFICATES) {
+                if let Some(text) = data.get(CA_CERTIFICATES) {
                     replace_file(&file, text.as_bytes()).unwrap();
                 }
                 sleep(PROJECTION_INTERVAL).await;
@@ -150,7 +142,7 @@ impl Cluster {
     async fn add_aggregator(&mut self, index: u8) {
         let identity = identity(Role::Aggregator, index);
         let dir = self.dir_of(&identity);
-        let client = self.standin.client_named(USER_AGENT).unwrap();
+        let client = self.fake_api.client_named(USER_AGENT).unwrap();
         let store = TrustStore::new(client.clone(), NAMESPACE, CA);
         let mut ca = CaManager::new(identity.clone(), store, &dir, LIFETIMES);
         let credentials = ca.obtain().await;
@@ -159,28 +151,25 @@ impl Cluster {
         let (registrar, enrolments) = Registrar::new(&ca, client, cluster.clone(), NAMESPACE);
         self.tasks.spawn_until_stop("registrar", registrar.run());
         self.tasks.spawn_until_stop("authority", ca.renew_forever());
+        let election = ElectionConfig {
+            namespace: NAMESPACE.to_owned(),
+            lease: "swimlet-aggregator".to_owned(),
+            identity: identity.name.to_string(),
+            timing: Timing::default(),
+        };
         let spec = aggregator::Spec {
-            member: start::Spec {
+            member: MemberSpec {
                 enrolments: Some(enrolments),
                 ..self.member(&identity, index, credentials, 0)
             },
             host: Some(format!("node-{index}").parse().unwrap()),
-            profile: Profile::Default,
-            node_mark_delay: Duration::ZERO,
-            edge: KubeClientConfig {
-                cluster,
-                mode: Mode::Enforce,
-                election: ElectionConfig {
-                    namespace: NAMESPACE.to_owned(),
-                    lease: "swimlet-aggregator".to_owned(),
-                    identity: identity.name.to_string(),
-                    timing: Timing::default(),
-                },
-                ca: None,
-                seed: index.into(),
+            restores_pods: true,
+            monitors_pod_network: false,
+            kube: KubeClientConfig {
+                node_mark_delay: Duration::ZERO,
+                ..KubeClientConfig::new(cluster, Mode::Enforce, election, index.into())
             },
-            heartbeat_requests: HeartbeatRequests::Auto,
-            clients: Clients::from_config(self.standin.config(USER_AGENT)).unwrap(),
+            clients: Clients::from_config(self.fake_api.config(USER_AGENT)).unwrap(),
             subscriber: self.subscriber.clone(),
         };
         let aggregator = aggregator::assemble(spec, &mut self.tasks).await.unwrap();
@@ -205,7 +194,7 @@ impl Cluster {
             address: self.address(index),
             ..KubeletSpec::new(identity.name.as_str())
         };
-        let kubelet = self.standin.kubelet(spec).await.unwrap();
+        let kubelet = self.fake_api.kubelet(spec).await.unwrap();
         let dir = self.dir_of(&identity);
         self.mount_token(identity.name.as_str(), index, &dir).await;
         let files = EnrolmentFiles {
@@ -280,9 +269,9 @@ impl Cluster {
         index: u8,
         credentials: Credentials,
         kubelet_port: u16,
-    ) -> start::Spec {
+    ) -> MemberSpec {
         let address = SocketAddr::new(self.address(index), mesh_port(identity.role));
-        start::Spec {
+        MemberSpec {
             identity: identity.clone(),
             zone: format!("Zone {} 🌋", index % 3).parse().unwrap(),
             bind: vec![address],
@@ -440,7 +429,7 @@ impl Cluster {
     }
 
     fn node_patches(&self) -> usize {
-        let requests = self.standin.requests().into_iter();
+        let requests = self.fake_api.requests().into_iter();
         requests
             .filter(|request| {
                 request.verb == Verb::Patch
@@ -472,7 +461,7 @@ async fn ca_rotation_does_not_disrupt_fifty_members() {
     cluster.failed_members(None);
     let links = cluster.links_opened();
 
-    let rotate = json!({"metadata": {"annotations": {trust::ROTATE_ANNOTATION: "a test"}}});
+    let rotate = json!({"metadata": {"annotations": {ROTATE_ANNOTATION: "a test"}}});
     let params = PatchParams::default();
     cluster
         .bundles()

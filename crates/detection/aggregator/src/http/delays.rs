@@ -7,7 +7,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use swimlet_api::v1::delays::{Delays, ProvenOff};
-use swimlet_verdict::NodeRef;
+use swimlet_judge::NodeRef;
 
 use super::{NodeParam, Sources, stopped};
 use crate::query::{self, JudgeQuery};

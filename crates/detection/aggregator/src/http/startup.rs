@@ -1,7 +1,4 @@
-//! Adds `/v1` to a server that is already running.
-//!
-//! The API server's proxy reuses a connection until it has been idle for 90 s. A connection that was
-//! accepted during startup must therefore serve `/v1` later.
+//! Adds `/v1` to a server that is already running, for the kubelet's probes.
 
 use std::sync::{Arc, OnceLock};
 

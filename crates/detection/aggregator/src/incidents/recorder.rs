@@ -1,16 +1,16 @@
 //! The record of incidents as a state machine without I/O. Only the leader drives it.
 
 use std::collections::BTreeMap;
-use std::mem::take;
+use std::mem::{replace, take};
 use std::time::Duration;
 
-use swimlet_api::v1::history::{FAILURE_MS, History, Incident};
-use swimlet_protocol::Moment;
-use swimlet_verdict::{NodeRef, Profile};
+use swimlet_api::v1::history::{Ending, FAILURE_MS, History, Incident};
+use swimlet_judge::{NodeRef, Profile};
+use swimlet_protocol::{Moment, NodeName};
 
 use super::retention::{fold, today};
 use super::track::Track;
-use crate::incident_report::{Mark, Report};
+use crate::incident_report::{Mark, Onset, Report};
 use crate::units::ms;
 
 /// A longer time between two reports is a gap in the record.
@@ -21,8 +21,31 @@ const SYNC_INTERVAL: Duration = Duration::from_secs(10);
 const IDLE_INTERVAL: Duration = Duration::from_secs(3_600);
 /// The longest wait after repeated errors.
 const RETRY_MAX: Duration = Duration::from_secs(300);
+/// With this wait, the record is not merely stalled, and the metrics count what cannot be stored.
+const UNSTORABLE_FROM: Duration = Duration::from_secs(40);
 /// Bounds the judge's work for one report. 5,000 nodes are all sampled within 20 reports.
 pub(super) const SAMPLES_MAX: usize = 256;
+/// How long an incident stays current after its end, so that no scrape interval can miss it. An alert on it
+/// ends within five minutes.
+const CURRENT_FOR: Duration = Duration::from_mins(4);
+/// A Node's mark is brief if the node is back within this time of its failure. Kubernetes alone would hardly
+/// have noticed.
+const BRIEF_MARK_MAX_MS: u64 = 60_000;
+
+/// What the metrics count. A leader counts it only as it stores it, so that its successor does not count it again.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum News {
+    /// The verdict and the time of an incident's first mark.
+    Detected(String, Duration),
+    BriefMark,
+}
+
+/// An open incident, or one that ended in the last minutes.
+pub(crate) struct Current<'a> {
+    pub(crate) incident: &'a Incident,
+    /// Whether neither a peer nor a heartbeat has shown the node to be back.
+    pub(crate) is_away: bool,
+}
 
 #[derive(Default)]
 pub(crate) struct Recorder {
@@ -30,6 +53,15 @@ pub(crate) struct Recorder {
     record: History,
     /// At most one for each Node.
     open: BTreeMap<NodeRef, Track>,
+    /// Each Node's latest incident that has ended within [`CURRENT_FOR`], and when.
+    ended: BTreeMap<NodeName, (Moment, Incident)>,
+    /// Each with its Node's UID: at most two for each incident since the record was last stored.
+    news: Vec<(String, News)>,
+    /// Those of the write that is under way.
+    sent_news: Vec<(String, News)>,
+    counted: Vec<News>,
+    /// Grows with each change of a current incident.
+    revision: u64,
     /// Rotate the samples and the Lease reads through the open incidents.
     sample_turn: usize,
     lease_turn: usize,
@@ -37,7 +69,7 @@ pub(crate) struct Recorder {
     silences: [u64; Profile::ALL.len()],
     /// The end of the latest attempt to store the record; `None` if there was none since a gap.
     synced_at: Option<Moment>,
-    /// The start of the latest attempt that included a write.
+    /// The start of the latest attempt that included a write, or of the first one after a gap.
     written_at: Option<Moment>,
     retry_after: Duration,
     has_changed: bool,
@@ -58,7 +90,7 @@ impl Recorder {
 
     /// `wall_ms` is Unix time. It dates incidents, and measures them only across a gap.
     pub(super) fn handle_report(&mut self, now: Moment, wall_ms: u64, report: Report) {
-        self.record.until_ms = wall_ms;
+        let watched_until_ms = replace(&mut self.record.until_ms, wall_ms);
         let elapsed = self.elapsed(now);
         self.reported_at = Some(now);
         let day = today(&mut self.record);
@@ -72,16 +104,22 @@ impl Recorder {
         }
         self.silences = report.silences;
         let closed = self.record.incidents.len();
-        for (mark, boot_id) in report.marks {
-            let began_ms = wall_ms.saturating_sub(ms(now.since(mark.began)));
-            self.handle_mark(&mark, began_ms, boot_id);
-        }
         if elapsed.is_none() {
             self.synced_at = None;
             for track in take(&mut self.open).into_values() {
-                self.resume(track.incident);
+                self.resume(track.incident, watched_until_ms);
             }
         }
+        for (mark, onset) in report.marks {
+            let began_ms = wall_ms.saturating_sub(ms(now.since(mark.began)));
+            self.handle_mark(&mark, began_ms, &onset);
+        }
+        for (node, at, are_ready) in report.pods {
+            self.update(&node, |track| track.handle_pods(at, are_ready));
+        }
+        let listed = self.ended.len();
+        self.ended.retain(|_, (at, _)| now.since(*at) < CURRENT_FOR);
+        self.revision += u64::from(self.ended.len() < listed);
         for (node, sample) in report.samples {
             self.update(&node, |track| match &sample {
                 Some(sample) => track.handle_sample(now, sample),
@@ -98,7 +136,7 @@ impl Recorder {
         Some(now.since(self.reported_at?)).filter(|elapsed| *elapsed <= GAP)
     }
 
-    fn handle_mark(&mut self, mark: &Mark, began_ms: u64, boot_id: String) {
+    fn handle_mark(&mut self, mark: &Mark, began_ms: u64, onset: &Onset) {
         if self
             .open
             .get(&mark.node)
@@ -107,22 +145,44 @@ impl Recorder {
             self.update(&mark.node, Track::close);
         }
         let entry = self.open.entry(mark.node.clone());
-        entry.or_insert_with(|| Track::open(mark, began_ms, boot_id));
-        self.update(&mark.node, |track| track.handle_mark(mark));
+        entry.or_insert_with(|| Track::open(mark, began_ms, onset));
+        self.update(&mark.node, |track| track.handle_mark(mark, onset));
     }
 
     fn update(&mut self, node: &NodeRef, change: impl FnOnce(&mut Track)) {
         if let Some(mut track) = self.open.remove(node) {
             let before = track.incident.clone();
             change(&mut track);
-            self.has_changed |= track.incident != before;
+            let incident = &track.incident;
+            if *incident != before {
+                (self.has_changed, self.revision) = (true, self.revision + 1);
+            }
+            if let (None, Some(marked_ms)) = (before.marked_ms, incident.marked_ms) {
+                let news =
+                    News::Detected(incident.verdict.clone(), Duration::from_millis(marked_ms));
+                self.news.push((incident.uid.clone(), news));
+            }
+            if !incident.open {
+                if is_brief_mark(incident) {
+                    self.news.push((incident.uid.clone(), News::BriefMark));
+                }
+                let now = self.reported_at.unwrap_or(Moment::ORIGIN);
+                self.ended
+                    .insert(node.name.clone(), (now, incident.clone()));
+            }
             self.insert(track);
         }
     }
 
-    fn resume(&mut self, incident: Incident) {
+    /// `watched_until_ms` is when its leader last recorded anything, as Unix time.
+    fn resume(&mut self, incident: Incident, watched_until_ms: u64) {
         let now = self.reported_at.unwrap_or(Moment::ORIGIN);
-        self.insert(Track::resume(incident, now, self.record.until_ms));
+        self.revision += 1;
+        self.insert(Track::resume(
+            incident,
+            now,
+            watched_until_ms..self.record.until_ms,
+        ));
     }
 
     fn insert(&mut self, track: Track) {
@@ -148,7 +208,10 @@ impl Recorder {
     /// [`Self::handle_synced`].
     pub(super) fn sync_is_due(&self, now: Moment) -> bool {
         let interval = SYNC_INTERVAL.max(self.retry_after);
-        self.elapsed(now).is_some() && self.synced_at.is_none_or(|at| now.since(at) >= interval)
+        let is_past = |at: Option<Moment>| at.is_none_or(|at| now.since(at) >= interval);
+        // A leader may fail just after another node, and its successor knows only what is stored.
+        let is_urgent = self.has_changed && self.retry_after.is_zero() && is_past(self.written_at);
+        self.elapsed(now).is_some() && (is_past(self.synced_at) || is_urgent)
     }
 
     /// Returns whether to sync once more before the process exits.
@@ -170,10 +233,15 @@ impl Recorder {
             .written_at
             .is_none_or(|at| now.since(at) >= IDLE_INTERVAL);
         self.has_changed |= self.synced_at.is_none() || until_ms == 0 || is_old;
-        if self.synced_at.is_none() || !take(&mut self.has_changed) {
+        if self.synced_at.is_none() {
+            self.written_at = Some(now);
+            return None;
+        }
+        if !take(&mut self.has_changed) {
             return None;
         }
         self.written_at = Some(now);
+        self.sent_news.append(&mut self.news);
         let mut record = self.snapshot();
         (self.sent_ms, record.error) = (record.until_ms, None);
         Some(record)
@@ -182,12 +250,28 @@ impl Recorder {
     pub(super) fn handle_synced(&mut self, now: Moment, result: Result<(), String>) {
         self.synced_at = Some(now);
         if result.is_ok() {
+            self.count_sent_news();
             (self.stored_ms, self.retry_after) = (self.sent_ms, Duration::ZERO);
         } else {
             self.has_changed = true;
             self.retry_after = (self.retry_after * 2).clamp(SYNC_INTERVAL, RETRY_MAX);
+            self.sent_news.append(&mut self.news);
+            if self.retry_after >= UNSTORABLE_FROM {
+                self.count_sent_news();
+            }
+            self.news = take(&mut self.sent_news);
         }
         self.record.error = result.err();
+    }
+
+    fn count_sent_news(&mut self) {
+        self.counted
+            .extend(self.sent_news.drain(..).map(|(_, news)| news));
+    }
+
+    /// Returns what the metrics are to count. Call it after each [`Self::handle_synced`].
+    pub(super) fn take_news(&mut self) -> Vec<News> {
+        take(&mut self.counted)
     }
 
     /// Continues another leader's record, and adds what this one has never stored.
@@ -201,13 +285,20 @@ impl Recorder {
         own.retain(|own| {
             let is_same = |other: &Incident| {
                 other.uid == own.uid
-                    && ((other.open && own.open)
+                    && ((own.open && (other.open || other.began_ms >= own.began_ms))
                         || other.began_ms.abs_diff(own.began_ms) < FAILURE_MS)
             };
             let first_mark = own.marked_ms.or(own.kubernetes_ms).unwrap_or(0);
             own.began_ms.saturating_add(first_mark) > self.stored_ms
                 && !stored.incidents.iter().any(is_same)
         });
+        let is_uncounted = |uid: &str| {
+            let is_unmarked = |other: &&Incident| other.open && other.marked_ms.is_none();
+            let unmarked = stored.incidents.iter().filter(is_unmarked);
+            unmarked.chain(&own).any(|incident| incident.uid == uid)
+        };
+        self.news.retain(|(uid, _)| is_uncounted(uid));
+        let watched_until_ms = stored.until_ms;
         for day in take(&mut self.record.days) {
             if day.from_ms > stored.until_ms {
                 stored.until_ms = day.from_ms;
@@ -216,10 +307,26 @@ impl Recorder {
         }
         self.record.days = stored.days;
         self.has_changed = true;
-        for incident in stored.incidents.into_iter().chain(own) {
-            self.resume(incident);
+        for incident in stored.incidents {
+            self.keep_current(&incident);
+            self.resume(incident, watched_until_ms);
+        }
+        for incident in own {
+            self.resume(incident, self.record.until_ms);
         }
         fold(&mut self.record);
+    }
+
+    /// Lists an incident that has just ended under another leader.
+    fn keep_current(&mut self, incident: &Incident) -> Option<()> {
+        let away_ms = incident.away_ms.filter(|_| !incident.open)?;
+        let ended_ms = incident.began_ms.saturating_add(away_ms);
+        let ago = Duration::from_millis(self.record.until_ms.saturating_sub(ended_ms));
+        if ago < CURRENT_FOR {
+            let ended = (self.reported_at?.before(ago), incident.clone());
+            self.ended.insert(incident.node.parse().ok()?, ended);
+        }
+        Some(())
     }
 
     /// Returns the whole record; `None` while the stored one may be newer.
@@ -227,7 +334,25 @@ impl Recorder {
         self.is_current(now).then(|| self.snapshot())
     }
 
-    fn is_current(&self, now: Moment) -> bool {
+    /// Returns a number that changes with [`Self::all_current`].
+    pub(crate) const fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    /// Returns the Node's open incident, or else the one that ended in the last minutes.
+    pub(crate) fn current(&self, node: &NodeRef) -> Option<Current<'_>> {
+        let ended = || self.ended.get(&node.name).map(|(_, it)| Current::ended(it));
+        self.open.get(node).map(Current::open).or_else(ended)
+    }
+
+    /// Returns the open incidents, and those that ended in the last minutes.
+    pub(crate) fn all_current(&self) -> impl Iterator<Item = Current<'_>> {
+        let ended = self.ended.values().map(|(_, it)| Current::ended(it));
+        self.open.values().map(Current::open).chain(ended)
+    }
+
+    /// Whether this aggregator records, and has read what its predecessor stored.
+    pub(crate) fn is_current(&self, now: Moment) -> bool {
         self.elapsed(now).is_some() && self.synced_at.is_some()
     }
 
@@ -239,4 +364,30 @@ impl Recorder {
         fold(&mut record);
         record
     }
+}
+
+impl<'a> Current<'a> {
+    fn open(track: &'a Track) -> Self {
+        Self {
+            incident: &track.incident,
+            is_away: track.is_away(),
+        }
+    }
+
+    const fn ended(incident: &'a Incident) -> Self {
+        Self {
+            incident,
+            is_away: false,
+        }
+    }
+}
+
+/// Whether swimlet marked the Node of a host that was back within a minute, without a reboot.
+pub(crate) fn is_brief_mark(incident: &Incident) -> bool {
+    incident.enforced
+        && incident.node_marked_ms.is_some()
+        && incident.ending == Ending::Returned
+        && incident
+            .away_ms
+            .is_some_and(|away| away <= BRIEF_MARK_MAX_MS)
 }

@@ -1,16 +1,17 @@
 //! The recorder in virtual time, with scripted nodes and a ConfigMap in memory.
 
 mod stored;
+mod told;
 
 use std::collections::BTreeMap;
 
 use swimlet_api::v1::history::{History, Incident, Outcome, Totals};
-use swimlet_verdict::{NodeRef, RequestStatus, Verdict, WriteOutcome};
+use swimlet_judge::{Cause, NodeRef, RequestStatus, Verdict, WriteOutcome};
 
 use super::recorder::SAMPLES_MAX;
 use super::retention::{DAYS_MAX, GROUP_MAX, INCIDENTS_MAX, fold, today};
 use super::*;
-use crate::incident_report::{Mark, Marker, Report, Sample};
+use crate::incident_report::{Mark, Marker, Onset, Report, Sample};
 
 const HOUR_MS: u64 = 3_600_000;
 const OBSERVED: Marker = Marker::Swimlet(Verdict::Unreachable, WriteOutcome::WouldWrite);
@@ -21,7 +22,10 @@ struct World {
     second: u64,
     wall_ms: u64,
     nodes: BTreeMap<NodeRef, Sample>,
-    marks: Vec<(Mark, String)>,
+    marks: Vec<(Mark, Onset)>,
+    pods: Vec<(NodeRef, Moment, bool)>,
+    /// What the metrics of all leaders have counted.
+    counted: Vec<News>,
     silences: [u64; 3],
     is_paused: bool,
     /// What a read of a default Lease returns.
@@ -68,6 +72,7 @@ impl World {
             boot_id: "first".to_owned(),
             is_unknown: false,
             verdict: Some(Verdict::Unreachable),
+            cause: Some(Cause::Silent),
             reached: Some(Moment::ORIGIN),
             missed: Some(at),
             heartbeat: Some(Moment::ORIGIN),
@@ -87,7 +92,11 @@ impl World {
                 at,
                 by,
             },
-            "first".to_owned(),
+            Onset {
+                boot_id: "first".to_owned(),
+                cause: Some(Cause::Silent),
+                ..Onset::default()
+            },
         ));
     }
 
@@ -127,6 +136,7 @@ impl World {
             let report = Report {
                 samples: nodes.into_iter().map(sample).collect(),
                 marks: std::mem::take(&mut self.marks),
+                pods: std::mem::take(&mut self.pods),
                 dropped: 0,
                 is_watching: !self.is_paused,
                 silences: self.silences,
@@ -138,6 +148,7 @@ impl World {
             if self.recorder.sync_is_due(now) {
                 let result = self.sync();
                 self.recorder.handle_synced(now, result);
+                self.counted.extend(self.recorder.take_news());
             }
         }
     }
@@ -276,6 +287,34 @@ fn the_marks_of_pods_node_and_kubernetes_are_one_incident() {
         (times, incident.enforced),
         ([5_000, 40_000, 43_000].map(Some), false)
     );
+}
+
+#[test]
+fn a_pause_that_ends_before_the_nodes_mark_is_brief_and_calls_for_no_longer_delay() {
+    let mut world = World::new();
+    let by = Marker::Swimlet(Verdict::Unreachable, WriteOutcome::PodsOnly);
+    world.fail("a", "z", by);
+    assert_eq!(world.returns_after(28), (Outcome::Brief, Some(33_000)));
+    let incident = world.incident();
+    let marks = (incident.marked_ms, incident.node_marked_ms);
+    assert_eq!((marks, incident.enforced), ((Some(5_000), None), true));
+    assert_eq!(totals(&world.stored).longest_brief_ms, 0);
+}
+
+#[test]
+fn a_new_leader_adds_the_nodes_mark_to_the_incident_of_the_replicas() {
+    let by = |write| Marker::Swimlet(Verdict::Unreachable, write);
+    let mut world = World::new();
+    world.fail("a", "z", by(WriteOutcome::PodsOnly));
+    world.run(12);
+    world.elect(10);
+    world.mark("a", by(WriteOutcome::PodsOnly));
+    world.run(13);
+    world.mark("a", by(WriteOutcome::Written));
+    let incident = world.incident();
+    let marks = [incident.marked_ms, incident.node_marked_ms];
+    assert_eq!(marks, [5_000, 40_000].map(Some));
+    assert_eq!(incident.outcome, Outcome::Failure);
 }
 
 #[test]

@@ -1,12 +1,13 @@
 //! Follows one incident from its first mark to its outcome.
 
+use std::ops::Range;
 use std::time::Duration;
 
-use swimlet_api::v1::history::{FAILURE_MS, Incident, Outcome};
+use swimlet_api::v1::history::{Ending, FAILURE_MS, Incident, Outcome};
+use swimlet_judge::{Cause, RequestStatus, Verdict, WriteOutcome};
 use swimlet_protocol::Moment;
-use swimlet_verdict::{RequestStatus, Verdict, WriteOutcome};
 
-use crate::incident_report::{Mark, Marker, Sample};
+use crate::incident_report::{Mark, Marker, Onset, Sample};
 use crate::units::ms;
 
 /// A returning node's first heartbeat can precede its first answer to a peer, for example by the
@@ -18,7 +19,7 @@ const KUBELET_ACTS_WITHIN: Duration = Duration::from_secs(15);
 /// With default settings, a kubelet reverts a mark within this time of its host's return, even after a
 /// stalled watch.
 const REVERTS_WITHIN: Duration = Duration::from_secs(60);
-/// An incident without an outcome at this age gets no more Lease reads, and ends at a gap: the node
+/// An incident without an outcome at this age gets no more Lease reads, and no length after a gap: the node
 /// may have returned and failed again meanwhile.
 const UNDECIDED_MAX_MS: u64 = 120_000;
 
@@ -41,6 +42,8 @@ pub(super) struct Track {
 enum Presence {
     /// It has not been seen since a gap.
     Unseen,
+    /// The same, after a gap that leaves it unknown whether this is still the same outage.
+    Lost,
     Away,
     Back(Moment),
     /// Its host is back, but its kubelet is not.
@@ -58,11 +61,16 @@ enum Silence {
 }
 
 impl Track {
-    pub(super) fn open(mark: &Mark, began_ms: u64, boot_id: String) -> Self {
-        let mut incident = Incident::default();
-        incident.node = mark.node.name.to_string();
-        incident.uid = mark.node.uid.to_string();
-        (incident.began_ms, incident.boot_id, incident.open) = (began_ms, boot_id, true);
+    pub(super) fn open(mark: &Mark, began_ms: u64, onset: &Onset) -> Self {
+        let incident = Incident {
+            node: mark.node.name.to_string(),
+            uid: mark.node.uid.to_string(),
+            began_ms,
+            boot_id: onset.boot_id.clone(),
+            planned: onset.is_planned,
+            open: true,
+            ..Incident::default()
+        };
         Self::new(
             incident,
             mark.at,
@@ -71,12 +79,31 @@ impl Track {
         )
     }
 
-    /// Continues an incident after a gap, in which another aggregator may have led.
-    pub(super) fn resume(mut incident: Incident, now: Moment, wall_ms: u64) -> Self {
-        let age_ms = wall_ms.saturating_sub(incident.began_ms);
-        incident.open &= incident.outcome != Outcome::Unknown || age_ms < UNDECIDED_MAX_MS;
+    /// Continues an incident after a gap, in which another aggregator may have led. `gap_ms` is in Unix time.
+    pub(super) fn resume(mut incident: Incident, now: Moment, gap_ms: Range<u64>) -> Self {
+        let [from_ms, age_ms] =
+            [gap_ms.start, gap_ms.end].map(|at| at.saturating_sub(incident.began_ms));
+        // Kubernetes marks no Node that swimlet has marked.
+        let is_estimated = incident.enforced && incident.node_marked_ms.is_some();
+        if let (true, None, None, Some(marked_ms)) = (
+            incident.open,
+            incident.away_ms,
+            incident.kubernetes_ms,
+            incident.marked_ms,
+        ) {
+            let until_ms = if is_estimated {
+                age_ms.min(FAILURE_MS)
+            } else {
+                age_ms
+            };
+            let unwatched_ms = until_ms.saturating_sub(from_ms.max(marked_ms));
+            incident.unwatched_ms = incident.unwatched_ms.saturating_add(unwatched_ms);
+        }
         let presence = match incident.away_ms {
             Some(_) => Presence::Back(now),
+            None if incident.outcome == Outcome::Unknown && age_ms >= UNDECIDED_MAX_MS => {
+                Presence::Lost
+            }
             None => Presence::Unseen,
         };
         Self::new(incident, now, age_ms, presence)
@@ -105,16 +132,52 @@ impl Track {
         match (mark.by, self.presence) {
             // Kubernetes can mark a node just after its return.
             (Marker::Kubernetes, _) => self.incident.outcome == Outcome::Live,
-            (Marker::Swimlet(..), Presence::Back(_)) => true,
-            (Marker::Swimlet(..), _) => self.heartbeat.is_some(),
+            (_, Presence::Back(_)) => true,
+            _ => self.heartbeat.is_some(),
         }
     }
 
-    pub(super) fn handle_mark(&mut self, mark: &Mark) {
+    /// Whether neither a peer nor a heartbeat has shown the node to be back.
+    pub(super) fn is_away(&self) -> bool {
+        !matches!(self.presence, Presence::Back(_))
+            && self.heartbeat.is_none()
+            && self.incident.outcome != Outcome::Live
+    }
+
+    pub(super) fn handle_pods(&mut self, at: Moment, are_ready: bool) {
+        let (age, incident) = (self.age_at(at), &mut self.incident);
+        if are_ready {
+            incident.pods_restored_ms = Some(age);
+        } else {
+            incident.pods_left_ms.get_or_insert(age);
+        }
+    }
+
+    /// Keeps the first cause: a booting host looks like one whose kubelet is down.
+    fn note_cause(&mut self, cause: Option<Cause>) {
+        if let (Some(cause), Presence::Away, "") =
+            (cause, self.presence, self.incident.cause.as_str())
+        {
+            cause.as_str().clone_into(&mut self.incident.cause);
+        }
+    }
+
+    pub(super) fn handle_mark(&mut self, mark: &Mark, onset: &Onset) {
+        self.note_cause(onset.cause);
         let (age, incident) = (self.age_at(mark.at), &mut self.incident);
-        let Marker::Swimlet(verdict, write) = mark.by else {
-            incident.kubernetes_ms.get_or_insert(age);
-            return;
+        if let Some(rule) = onset.rule {
+            incident.rule = rule.to_string();
+        }
+        let (verdict, write) = match mark.by {
+            Marker::Swimlet(verdict, write) => (verdict, write),
+            Marker::Suppressed(verdict) => {
+                incident.verdict = verdict.to_string();
+                return;
+            }
+            Marker::Kubernetes => {
+                incident.kubernetes_ms.get_or_insert(age);
+                return;
+            }
         };
         incident.verdict = verdict.to_string();
         incident.marked_ms.get_or_insert(age);
@@ -149,6 +212,7 @@ impl Track {
         if self.presence == Presence::Away {
             self.incident.away_ms = Some(self.age_at(now));
         }
+        self.incident.ending = Ending::Deleted;
         self.conclude(Outcome::Failure);
         self.close();
     }
@@ -165,10 +229,12 @@ impl Track {
             _ => Silence::Unchecked,
         });
         self.update_presence(now, sample);
+        self.note_cause(sample.cause);
         self.classify(now, sample);
+        // A new boot ID or a restore may follow the return.
         if let Presence::Back(at) = self.presence
             && !sample.is_unknown
-            && (self.incident.outcome != Outcome::Unknown || now.since(at) >= KUBELET_ACTS_WITHIN)
+            && (self.incident.ending == Ending::Rebooted || now.since(at) >= KUBELET_ACTS_WITHIN)
         {
             self.close();
         }
@@ -186,7 +252,8 @@ impl Track {
                 self.conclude(Outcome::Failure);
             }
         } else if let Some(at) = self.returned(now, sample) {
-            self.incident.away_ms = (self.presence != Presence::Unseen).then(|| self.age_at(at));
+            self.incident.away_ms = (!matches!(self.presence, Presence::Unseen | Presence::Lost))
+                .then(|| self.age_at(at));
             self.presence = Presence::Back(at);
         } else if self.presence == Presence::Unseen
             && (sample.is_unknown || sample.verdict.and_then(Verdict::reason).is_some())
@@ -218,6 +285,9 @@ impl Track {
         // Kubernetes' grace period can be shorter than ours.
         let both_marked = incident.marked_ms.is_some() && incident.kubernetes_ms.is_some();
         if has_rebooted || both_marked {
+            if has_rebooted {
+                self.incident.ending = Ending::Rebooted;
+            }
             // Heartbeats are now the end of a failure, even if they precede the peers' contact.
             self.conclude(Outcome::Failure);
         } else if let Some(heartbeat) = self.heartbeat {
@@ -252,6 +322,12 @@ impl Track {
     }
 
     pub(super) fn close(&mut self) {
+        if self.incident.ending == Ending::Unknown
+            && matches!(self.presence, Presence::Back(_))
+            && !self.incident.boot_id.is_empty()
+        {
+            self.incident.ending = Ending::Returned;
+        }
         let incident = &self.incident;
         if incident.away_ms.is_some_and(|away| away < FAILURE_MS)
             && incident.kubernetes_ms.is_none()

@@ -12,7 +12,7 @@ async fn a_busy_channel_does_not_starve_the_others() {
     for _ in 0..EACH {
         kube.try_send(JudgeInput::NodesListed).unwrap();
         let by = MemberKey(1);
-        member.try_send(Event::Refused { by }).unwrap();
+        member.try_send(MemberEvent::Refused { by }).unwrap();
         let (reply, _) = oneshot::channel();
         query_sender
             .try_send(JudgeQuery::Verdicts(reply))
@@ -22,8 +22,8 @@ async fn a_busy_channel_does_not_starve_the_others() {
     let (mut inputs, mut events, mut queried) = (0, 0, 0);
     for _ in 0..EACH {
         match receive(&mut kube_events, &mut member_events, &mut queries).await {
-            Next::Input(Input::Edge(_)) => inputs += 1,
-            Next::Input(Input::Member(_)) => events += 1,
+            Next::Input(AggregatorInput::Client(_)) => inputs += 1,
+            Next::Input(AggregatorInput::Member(_)) => events += 1,
             Next::Query(_) => queried += 1,
             _ => unreachable!("nothing else was sent"),
         }
@@ -40,7 +40,7 @@ fn a_full_member_queue_drops_and_counts_new_inputs() {
     let mut queue = MemberQueue::default();
     assert!(queue.is_empty());
     for _ in 0..MEMBER_QUEUE_MAX + 3 {
-        queue.push(member::Input::Observers { subject });
+        queue.push(MemberInput::Observers { subject });
     }
     assert_eq!((queue.waiting.len(), queue.dropped), (MEMBER_QUEUE_MAX, 3));
 }

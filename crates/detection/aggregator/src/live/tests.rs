@@ -1,9 +1,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use swimlet_verdict::{ReadyStatus, Rule, Verdict};
+use swimlet_judge::{Account, Rule};
 
 use super::*;
+use crate::accounts::Dated;
+use crate::suspect::tests::explained;
 
 fn at(ms: u64) -> Moment {
     Moment::ORIGIN + Duration::from_millis(ms)
@@ -16,7 +18,13 @@ fn node_state(verdict: Verdict) -> NodeState {
         rule: Rule::AgentAnswers,
         ready: Some(ReadyStatus::True),
         suspected: false,
-        is_silent: false,
+        account: Dated {
+            account: Account {
+                health: Health::Up,
+                ..explained("", verdict).standing.account
+            },
+            since: None,
+        },
         since: at(0),
     }
 }
@@ -40,7 +48,7 @@ fn judge(
     let counted = samples_taken.clone();
     #[allow(clippy::disallowed_methods, reason = "it ends with the test's runtime")]
     tokio::spawn(async move {
-        while let Some(JudgeQuery::Live(_, reply)) = receiver.recv().await {
+        while let Some(JudgeQuery::Live(reply)) = receiver.recv().await {
             let index = counted.fetch_add(1, Ordering::Relaxed);
             let shown = samples.get(index).or(samples.last()).unwrap();
             let _ = reply.send(sample(shown));
@@ -117,9 +125,56 @@ fn a_host_that_falls_silent_is_a_change_although_its_verdict_stays() {
     let mut state = State::default();
     state.update(at(0), left(), Head::default());
     let mut silent = left();
-    silent.nodes.values_mut().next().unwrap().is_silent = true;
+    silent
+        .nodes
+        .values_mut()
+        .next()
+        .unwrap()
+        .account
+        .account
+        .health = Health::Down;
     state.update(at(500), silent, Head::default());
     let update = serde_json::to_value(state.since(Some(1), String::new(), at(500))).unwrap();
     assert_eq!(update["silent"], serde_json::json!(["a"]));
     assert_eq!(update["nodes"].as_array().unwrap().len(), 1);
+}
+
+#[test]
+fn a_new_leader_tells_no_accounts_until_it_has_the_record_and_then_all() {
+    let mut head = Head {
+        leads: true,
+        ..Head::default()
+    };
+    (head.edge.api_answers, head.edge.nodes_fresh) = (true, true);
+    let mut state = State::default();
+    state.update(at(0), sample(&[("a", Verdict::Alive)]), head.clone());
+    assert_eq!(state.since(None, String::new(), at(0)).accounts, None);
+    let before = state.revision;
+    let has_record = true;
+    state.update(
+        at(500),
+        Sample {
+            has_record,
+            ..sample(&[("a", Verdict::Alive)])
+        },
+        head,
+    );
+    assert!(state.since(None, String::new(), at(500)).accounts.is_some());
+    assert!(state.gone_since > before, "a page needs the full state");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_to_a_new_leader_waits_for_the_record_but_not_for_ever() {
+    let mut head = Head {
+        leads: true,
+        ..Head::default()
+    };
+    (head.edge.api_answers, head.edge.nodes_fresh) = (true, true);
+    let (queries, _) = judge(vec![vec![("a", Verdict::Alive)]]);
+    let clock = Clock::start();
+    let update = LiveCache::new(clock)
+        .changes(&queries, None, || head.clone())
+        .await;
+    assert_eq!(update.unwrap().accounts, None);
+    assert!(clock.now().since(Moment::ORIGIN) >= LONG_POLL_TIMEOUT);
 }

@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use metrics::gauge;
 use swimlet_api::v1::network::Quality;
-use swimlet_telemetry::catalogue::pod_network::{
-    FINDINGS, KINDS, LOSS, NODE_FINDINGS, PODS, RELAYED, ROUND_TRIP, SCOPES,
+use swimlet_process::{
+    catalogue::pod_network::FINDINGS, catalogue::pod_network::KINDS, catalogue::pod_network::LOSS,
+    catalogue::pod_network::NODE_FINDINGS, catalogue::pod_network::PODS,
+    catalogue::pod_network::RELAYED, catalogue::pod_network::ROUND_TRIP,
+    catalogue::pod_network::SCOPES, replace_node_series,
 };
-use swimlet_telemetry::node_series;
 use tokio::sync::watch;
 
 use super::{Snapshot, quality, scope};
@@ -45,7 +47,7 @@ fn export(Snapshot { findings, summary }: &Snapshot) {
             .into_iter()
             .map(move |node| (node.as_str(), labels, 1.0))
     });
-    node_series::replace(NODE_FINDINGS, named);
+    replace_node_series(NODE_FINDINGS, named);
     let not_reporting = summary.pods.saturating_sub(summary.reporting);
     gauge!(PODS, "state" => "reporting").set(summary.reporting as f64);
     gauge!(PODS, "state" => "not_reporting").set(not_reporting as f64);

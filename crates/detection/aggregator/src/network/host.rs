@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swimlet_podnet::{Paths, Quality, Table};
+use swimlet_process::Clock;
 use swimlet_protocol::{Moment, NodeName, Role, Zone};
-use swimlet_telemetry::Clock;
 use swimlet_transport::{LinkStats, Transport};
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;

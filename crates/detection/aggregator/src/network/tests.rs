@@ -5,9 +5,8 @@ use std::time::Duration;
 use jiff::SignedDuration;
 use serde_json::json;
 use swimlet_podnet::Kind;
+use swimlet_process::{OwnMetrics, catalogue::pod_network};
 use swimlet_protocol::{Moment, Role, Zone};
-use swimlet_telemetry::admin::OwnMetrics;
-use swimlet_telemetry::catalogue::pod_network;
 use swimlet_transport::LinkStats;
 
 use super::*;

@@ -1,11 +1,47 @@
+use swimlet_judge::{Config, Input, NodeSeen};
+use swimlet_protocol::MemberKey;
+
 use super::*;
-use crate::unreachable::tests::explained;
 
 const OURS: &str = "NodeUnreachableFromPeers";
 const KUBERNETES: &str = "NodeStatusUnknown";
 
 fn at(seconds: u64) -> Moment {
     Moment::ORIGIN + Duration::from_secs(seconds)
+}
+
+/// The leader's explanation of a Node that is Unknown, once its evidence for `verdict` is complete.
+pub(crate) fn explained(reason: &str, verdict: Verdict) -> Explanation {
+    let node = NodeRef {
+        name: "a".parse().unwrap(),
+        uid: "u".into(),
+    };
+    let seen = NodeSeen {
+        node: node.clone(),
+        key: MemberKey(1),
+        zone: "z".parse().unwrap(),
+        addresses: Vec::new(),
+        kubelet_port: 10_250,
+        ready: Some(ReadyCondition {
+            status: ReadyStatus::Unknown,
+            ours: false,
+            reason: reason.to_owned(),
+            heartbeat: None,
+            transition: None,
+        }),
+        hold: false,
+        deleting: false,
+        lifecycle: Vec::new(),
+        agentless: false,
+    };
+    let mut judge = Judge::new(at(0), Config::new(MemberKey(2)));
+    judge.handle(at(1), Input::Node(seen));
+    let mut explanation = judge.explain(&node.name).unwrap();
+    let found = explanation.found.as_mut().unwrap();
+    (found.verdict, found.ripe) = (verdict, true);
+    explanation.may_write = true;
+    explanation.is_confirmed_unreachable = verdict == Verdict::Unreachable;
+    explanation
 }
 
 /// A Node that was marked at second 100, with witnesses for `verdict`.
@@ -22,32 +58,36 @@ fn marked(reason: &str, verdict: Verdict) -> Explanation {
 fn any_mark_needs_current_evidence_of_an_unreachable_host() {
     for reason in [OURS, KUBERNETES, "KubeletUnresponsive"] {
         for verdict in Verdict::ALL {
-            let suspect = Suspect::new(marked(reason, verdict), false, false, false);
+            let suspect = Suspect::new(marked(reason, verdict), false);
             assert_eq!(suspect.is_unreachable, verdict == Verdict::Unreachable);
         }
     }
     let mut inherited = marked(OURS, Verdict::Unreachable);
     inherited.found.as_mut().unwrap().evidence.rounds = 1;
-    assert!(!Suspect::new(inherited, false, false, false).is_unreachable);
-    let in_a_minority = Suspect::new(marked(KUBERNETES, Verdict::Unreachable), false, true, true);
+    assert!(!Suspect::new(inherited, false).is_unreachable);
+    let in_a_minority = Suspect::new(marked(KUBERNETES, Verdict::Unreachable), true);
     assert!(!in_a_minority.is_unreachable);
 }
 
 #[test]
-fn a_pod_mark_needs_complete_evidence_of_an_unreachable_host() {
-    let is_unreachable = |verdict, ripe| {
+fn a_mark_of_replicas_counts_after_4_s_of_complete_evidence_of_an_unreachable_host() {
+    let counts = |verdict, ripe, silent_ms, pod_order| {
         let mut explanation = marked("KubeletReady", verdict);
         explanation.seen.ready.as_mut().unwrap().status = ReadyStatus::True;
-        explanation.found.as_mut().unwrap().ripe = ripe;
-        Suspect::new(explanation, true, false, false).is_unreachable
+        explanation.standing.node_mark_in = Some(Duration::from_secs(30));
+        explanation.pod_order = pod_order;
+        let found = explanation.found.as_mut().unwrap();
+        (found.ripe, found.evidence.stood) = (ripe, Duration::from_millis(silent_ms));
+        let suspect = Suspect::new(explanation, false);
+        suspect.is_pods_only && suspect.is_unreachable
     };
     for verdict in Verdict::ALL {
-        assert_eq!(
-            is_unreachable(verdict, true),
-            verdict == Verdict::Unreachable
-        );
+        let expected = verdict == Verdict::Unreachable;
+        assert_eq!(counts(verdict, true, 4_000, PodOrder::Mark), expected);
     }
-    assert!(!is_unreachable(Verdict::Unreachable, false));
+    assert!(!counts(Verdict::Unreachable, false, 4_000, PodOrder::Mark));
+    assert!(!counts(Verdict::Unreachable, true, 3_999, PodOrder::Mark));
+    assert!(!counts(Verdict::Unreachable, true, 4_000, PodOrder::Wait));
 }
 
 #[test]
@@ -55,7 +95,7 @@ fn a_kubelet_port_that_witnesses_never_reached_is_not_silent() {
     let is_silent = [Port::Silent, Port::NeverReachable].map(|port| {
         let mut explanation = marked(OURS, Verdict::Unreachable);
         explanation.found.as_mut().unwrap().evidence.port = port;
-        Suspect::new(explanation, false, false, false).is_port_silent
+        Suspect::new(explanation, false).is_port_silent
     });
     assert_eq!(is_silent, [true, false]);
 }
@@ -65,7 +105,7 @@ fn each_unknown_condition_has_its_own_order_and_a_ready_node_has_none() {
     let id = |change: fn(&mut ReadyCondition)| {
         let mut explanation = marked(OURS, Verdict::Unreachable);
         change(explanation.seen.ready.as_mut().unwrap());
-        Suspect::new(explanation, false, false, false).order_id()
+        Suspect::new(explanation, false).order_id()
     };
     // Consecutive releases must agree on it.
     assert_eq!(id(|_| {}), Some(8_454_048_128_088_538_448));
@@ -76,7 +116,7 @@ fn each_unknown_condition_has_its_own_order_and_a_ready_node_has_none() {
 #[test]
 fn a_silence_that_was_noticed_late_starts_at_the_mark_or_the_last_sign_of_life() {
     let start = |reason, noticed, heard: Option<u64>, answered: Option<u64>| {
-        let mut suspect = Suspect::new(marked(reason, Verdict::Unreachable), false, false, false);
+        let mut suspect = Suspect::new(marked(reason, Verdict::Unreachable), false);
         (suspect.silent_since, suspect.heard) = (Some(at(noticed)), heard.map(at));
         let wall = Timestamp::from_second(600).unwrap();
         let silent_for = suspect.silent_for(answered.map(at), Duration::ZERO, at(600), wall);
@@ -94,7 +134,7 @@ fn a_silence_that_was_noticed_late_starts_at_the_mark_or_the_last_sign_of_life()
 
 #[test]
 fn a_new_leader_dates_a_delayed_marks_silence_from_before_the_delay() {
-    let mut suspect = Suspect::new(marked(OURS, Verdict::Unreachable), false, false, false);
+    let mut suspect = Suspect::new(marked(OURS, Verdict::Unreachable), false);
     suspect.silent_since = Some(at(590));
     let (delay, wall) = (
         Duration::from_secs(40),

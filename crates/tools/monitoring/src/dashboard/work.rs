@@ -7,7 +7,7 @@ pub(super) const DETECTION: Row = Row {
     panels: &[
         Panel {
             title: "Outcomes of marks",
-            about: "written: marked. would_write: observe mode. pods_only, would_mark_pods: the same for pods while the Node's mark is delayed. aged: queued too long. superseded: newer data cancelled it. conflict: the Node changed. gone: the Node was deleted. failed: error or timeout.",
+            about: "written: marked. would_write: observe mode. pods_only, would_mark_pods: the same for replicas while the Node's mark is delayed. aged: queued too long. superseded: newer data cancelled it. conflict: the Node changed. gone: the Node was deleted. failed: error or timeout.",
             kind: Kind::Stacked,
             unit: Unit::Count,
             width: 8,
@@ -55,7 +55,7 @@ pub(super) const DETECTION: Row = Row {
         },
         Panel {
             title: "Mean detection time by verdict",
-            about: "From the first evidence of a failure to the decision, and from the decision until the Node has Ready=Unknown (write), in this range.",
+            about: "From the first evidence of a failure to the first decision, and from the decision to mark the Node until the Node has Ready=Unknown (write), in this range.",
             kind: Kind::Ranked,
             unit: Unit::Seconds,
             width: 8,
@@ -73,13 +73,13 @@ pub(super) const DETECTION: Row = Row {
         },
         Panel {
             title: "Brief outages by profile",
-            about: "Outages in this range that ended within 40 s but exceeded a profile's minimum silence. Each could be a false positive with that profile, so choose a profile that shows 0.",
+            about: "Outages in this range that ended within 40 s but exceeded a profile's minimum silence. With a node mark delay, each takes only replicas out of their Services, and the profile default acts like fast. Without one, each could mark a Node, so choose a profile that shows 0.",
             kind: Kind::Ranked,
             unit: Unit::Count,
             width: 8,
             empty: "No data",
             queries: &[by(
-                r#"max by (profile) (round(increase(swimlet_healed_silences_total{cluster="$cluster"}[$__range])))"#,
+                r#"sum by (profile) (round(increase(swimlet_healed_silences_total{cluster="$cluster"}[$__range])))"#,
                 "{{profile}}",
             )],
         },
@@ -140,11 +140,11 @@ pub(super) const API: Row = Row {
             empty: "No data",
             queries: &[
                 by(
-                    r#"max(swimlet_lease_renewals_per_second{cluster="$cluster"})"#,
+                    r#"max(swimlet_lease_renewals_per_second{cluster="$cluster"} and on (instance) swimlet_aggregator_leader{cluster="$cluster"} == 1)"#,
                     "renewals",
                 ),
                 by(
-                    r#"max(swimlet_lease_renewals_avoided_per_second{cluster="$cluster"})"#,
+                    r#"max(swimlet_lease_renewals_avoided_per_second{cluster="$cluster"} and on (instance) swimlet_aggregator_leader{cluster="$cluster"} == 1)"#,
                     "saved",
                 ),
             ],

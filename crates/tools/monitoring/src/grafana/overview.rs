@@ -44,7 +44,7 @@ const VERDICTS: [(&str, &str); 13] = [
 /// What the table says for each state, and in which colour.
 const STATES: [(&str, &str, &str); 13] = [
     ("marked", "Marked Ready=Unknown", "red"),
-    ("pods_marked", "Pods marked, Node delayed", "red"),
+    ("pods_marked", "Replicas marked, Node delayed", "red"),
     ("observe", "Not marked: observe mode", "red"),
     ("pause", "Not marked: paused", "red"),
     ("hold", "Not marked: on hold", "orange"),
@@ -58,6 +58,16 @@ const STATES: [(&str, &str, &str); 13] = [
     ("recovered", "Recovered", "blue"),
 ];
 
+/// The same for the cause of an outage.
+const CAUSES: [(&str, &str, &str); 6] = [
+    ("silent", "Silent host", "text"),
+    ("hang", "Hang", "text"),
+    ("shutdown", "Shutdown", "text"),
+    ("kubelet", "Kubelet", "text"),
+    ("api", "API access", "text"),
+    ("unknown", "Unknown", "text"),
+];
+
 /// Places the panels. They fill 15 rows of the grid, which is 570 pixels.
 pub(super) fn place(grid: &mut Grid) {
     grid.place(nodes_alive(), 5, 3);
@@ -65,8 +75,8 @@ pub(super) fn place(grid: &mut Grid) {
     grid.place(mode(), 5, 3);
     grid.place(lease_stage(), 4, 3);
     grid.place(backstop(), 5, 3);
-    grid.place(problems(), 16, 6);
-    grid.place(alerts(), 8, 6);
+    grid.place(problems(), 18, 6);
+    grid.place(alerts(), 6, 6);
     let top = grid.bottom;
     grid.place(verdicts_over_time(), 12, 6);
     let tiles = [marks(), brief_outages(), detection_time(), writes_saved()];
@@ -81,6 +91,13 @@ fn of_leader(metric: &str, matchers: &str, label: &str) -> String {
     format!(
         r#"max by ({label}) ({metric}{{cluster="$cluster"{comma}{matchers}}} and on (instance) {LEADERS} == 1)"#
     )
+}
+
+/// Like [`of_leader`], for a fact about the cluster that a standby also knows, and that matters most
+/// without a leader.
+fn of_leader_or_any(metric: &str, label: &str) -> String {
+    let leaders = of_leader(metric, "", label);
+    format!(r#"({leaders} or on () max by ({label}) ({metric}{{cluster="$cluster"}}))"#)
 }
 
 fn problem_count(matchers: &str) -> String {
@@ -175,8 +192,8 @@ fn mode() -> Value {
 
 fn lease_stage() -> Value {
     let too_slow = of_leader("swimlet_unsafe_leases", "", "") + " == 1";
-    let most =
-        r#"topk(1, max by (lease) (swimlet_lease_sampled_kubelets{cluster="$cluster"}) > 0)"#;
+    let sampled = of_leader_or_any("swimlet_lease_sampled_kubelets", "lease");
+    let most = format!("topk(1, {sampled} > 0)");
     let stage = |lease: &str| {
         format!(
             r#"{most} and on (lease) swimlet_lease_sampled_kubelets{{cluster="$cluster",lease="{lease}"}}"#
@@ -195,13 +212,16 @@ fn lease_stage() -> Value {
 }
 
 fn backstop() -> Value {
-    let grace = r#"count_values("detail", round(max(swimlet_grace_period_seconds{cluster="$cluster"}))) and on () swimlet_backstop{cluster="$cluster",backstop="kubernetes"} == 1"#;
+    let grace = of_leader_or_any("swimlet_grace_period_seconds", "");
+    let grace = format!(
+        r#"count_values("detail", round({grace})) and on () swimlet_backstop{{cluster="$cluster",backstop="kubernetes"}} == 1"#
+    );
     status(
         "Fallback detector",
         "What marks a failed node if swimlet does not. None: the controller managers leave detection to swimlet (KEP-6371). Unknown: swimlet cannot read their settings.",
         &[
             (NO_BACKSTOP, Level::Neutral, "None"),
-            (grace, Level::Neutral, "Kubernetes, $1 s"),
+            (&grace, Level::Neutral, "Kubernetes, $1 s"),
         ],
     )
 }
@@ -250,7 +270,18 @@ fn words<'a>(width: u32, words: impl IntoIterator<Item = (&'a str, &'a str, &'a 
 fn problems() -> Value {
     const LABELS: &str = "affected_node, verdict, state";
     let named = |matchers| of_leader("swimlet_node_problem_start_time_seconds", matchers, LABELS);
-    let rows = |matchers| format!("sort_desc(1000 * {})", named(matchers));
+    let rows = |nodes: String| format!("sort_desc(1000 * {nodes})");
+    // `topk` keeps the join valid while two leaders describe a node differently.
+    let outages = of_leader(
+        "swimlet_node_down_start_time_seconds",
+        "",
+        "affected_node, cause",
+    );
+    let outages = format!("topk by (affected_node) (1, 1 + 0 * {outages})");
+    let failing = named(r#"state!~"running|recovered""#);
+    let failing = format!(
+        "({failing} * on (affected_node) group_left (cause) {outages} or on (affected_node) {failing})"
+    );
     let all = problem_count("");
     let more = format!(
         r#"count_values("detail", {all} - count({}) > 0)"#,
@@ -258,8 +289,8 @@ fn problems() -> Value {
     );
     let expr = format!(
         "{}\nor {}\nor {}\nor on () {}\nor on () {}\nor on () {}",
-        rows(r#"state!~"running|recovered""#),
-        rows(r#"state=~"running|recovered""#),
+        rows(failing),
+        rows(named(r#"state=~"running|recovered""#)),
         note(&more, "affected_node", "and $1 more"),
         note(&all, "affected_node", "None"),
         note(
@@ -283,6 +314,7 @@ fn problems() -> Value {
         &[
             ("affected_node", "Node", json!([])),
             ("verdict", "Why", words(310, verdicts)),
+            ("cause", "Cause", words(100, CAUSES)),
             ("state", "State", words(225, STATES)),
             ("Value", "Began", since),
         ],
@@ -370,7 +402,7 @@ fn marks() -> Value {
     };
     number(
         "Marks in this range",
-        "Times that swimlet marked a node Ready=Unknown, and times that it would have but for observe mode.",
+        "Times that swimlet marked a node Ready=Unknown, and times that it would have but for observe mode. Outages in which it marked only replicas do not count.",
         ("none", 0),
         &[
             (&writes("written"), "marked"),
@@ -380,10 +412,10 @@ fn marks() -> Value {
 }
 
 fn brief_outages() -> Value {
-    let outages = r#"max(round(increase(swimlet_healed_silences_total{cluster="$cluster",profile="fast"}[$__range])))"#;
+    let outages = r#"sum(round(increase(swimlet_healed_silences_total{cluster="$cluster",profile="fast"}[$__range])))"#;
     number(
         "Brief outages in this range",
-        "Times that a node was silent for long enough for the fastest profile to mark it, and back within 40 s.",
+        "Times that a node was silent for long enough for the fastest profile to mark its replicas, and back within 40 s.",
         ("none", 0),
         &[(outages, "outages")],
     )
@@ -398,7 +430,7 @@ fn detection_time() -> Value {
     let (sum, count) = (total("sum"), total("count"));
     let mut tile = number(
         "Mean detection time",
-        "From the first evidence of a failure to the decision, in this range. A crash takes at least 4 s by default, and a dead kubelet 50 s.",
+        "From the first evidence of a failure to the first decision, in this range. A crash takes 2 to 3 s by default, and a dead kubelet 50 s.",
         ("s", 1),
         &[(&format!("{sum} / ({count} > 0) or 0 * {count} - 1"), "mean")],
     );
@@ -408,11 +440,11 @@ fn detection_time() -> Value {
 }
 
 fn writes_saved() -> Value {
-    let saved = r#"max(swimlet_lease_renewals_avoided_per_second{cluster="$cluster"})"#;
+    let saved = of_leader_or_any("swimlet_lease_renewals_avoided_per_second", "");
     number(
         "Lease writes saved",
         "Node Lease renewals that slow Leases or none save, compared with Kubernetes' defaults.",
         ("suffix: per second", 1),
-        &[(saved, "saved")],
+        &[(&saved, "saved")],
     )
 }

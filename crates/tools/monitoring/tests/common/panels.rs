@@ -1,12 +1,11 @@
 //! The panels of the dashboard's JSON model.
 
 use serde_json::Value;
-use swimlet_monitoring::dashboard::SWIMLET;
-use swimlet_monitoring::grafana;
+use swimlet_monitoring::{SWIMLET, grafana_model};
 
 /// Returns the open panels, and those in collapsed rows.
 pub(crate) fn open_and_collapsed() -> (Vec<Value>, Vec<Value>) {
-    let model = grafana::model(&SWIMLET);
+    let model = grafana_model(&SWIMLET);
     let top = items(&model["panels"]).cloned();
     let (rows, open): (Vec<_>, _) = top.partition(|panel| panel["type"] == "row");
     let collapsed = rows.iter().flat_map(|row| items(&row["panels"]));

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use serde_json::Value;
-use swimlet_monitoring::query::selectors;
-use swimlet_telemetry::catalogue::{self, Metric, On};
+use swimlet_monitoring::selectors;
+use swimlet_process::catalogue::{self, Metric, On};
 use temp_dir::TempDir;
 
 use crate::{panels, promtool};

@@ -1,6 +1,5 @@
-use kube::ResourceExt;
 use serde_json::json;
-use swimlet_verdict::{NodeRef, ReadyCondition, ReadyStatus};
+use swimlet_judge::{NodeRef, ReadyCondition, ReadyStatus};
 
 use super::*;
 use crate::connections::peers::tests::pod;
@@ -35,15 +34,17 @@ fn case(api_port: Option<u16>) -> Case {
         kubelets: vec!["10.0.0.1:10250".parse().unwrap()],
         heard: Some(Moment::ORIGIN),
     };
-    let pods = vec![
+    let mut pods = vec![
         pod(false, &["10.244.1.2"], &[], json!({})),
         pod(true, &["10.0.0.1"], &[443], json!({})),
-        pod(false, &["10.244.1.3"], &[], json!({"waits": "yes"})),
-        pod(true, &["10.0.0.1"], &[5432], json!({"waits": "yes"})),
+        pod(false, &["10.244.1.3"], &[], json!({})),
+        pod(true, &["10.0.0.1"], &[5432], json!({})),
     ];
+    for (pod, name) in pods.iter_mut().zip(["web", "ingress", "db", "host-db"]) {
+        (pod.metadata.namespace, pod.metadata.name) = (Some("n".into()), Some(name.into()));
+    }
     let of_nodes = [("10.0.0.1".parse().unwrap(), 1)].into();
-    let waits = |pod: &Pod| pod.labels().contains_key("waits");
-    let listed = Listed::new(&suspect, &Listing { pods, api_port }, waits, &of_nodes);
+    let listed = Listed::new(&suspect, &Listing { pods, api_port }, &of_nodes);
     Case {
         suspect,
         answered: None,
@@ -63,8 +64,13 @@ fn mark_node(case: &mut Case) {
 }
 
 fn order(case: &Case, controls: Controls, second: u64) -> Option<Outage> {
+    order_with(case, controls, &[], second)
+}
+
+fn order_with(case: &Case, controls: Controls, replicas: &[&str], second: u64) -> Option<Outage> {
+    let replicas = replicas.iter().map(|name| ("n".into(), (*name).into()));
     let now = Moment::ORIGIN + Duration::from_secs(second);
-    let outage = case.outage(controls, now, Timestamp::UNIX_EPOCH);
+    let outage = case.outage(controls, &replicas.collect(), now, Timestamp::UNIX_EPOCH);
     outage.filter(Outage::is_dead)
 }
 
@@ -92,19 +98,18 @@ fn only_the_api_server_is_left_before_the_node_mark_delay_has_ended() {
 }
 
 #[test]
-fn a_pod_that_waits_keeps_its_connections_until_the_node_is_marked_and_the_others_do_not() {
+fn only_marked_replicas_lose_their_connections_before_the_node_is_marked() {
     let mut case = case(Some(6443));
-    for second in [5, 100] {
-        assert_eq!(
-            targets(&case, ENFORCED, second),
-            "[10.244.1.2] [10.0.0.1] [6443, 443]"
-        );
-        assert_eq!(targets(&case, DELAYED, second), API_SERVER);
-    }
-    let early = order(&case, ENFORCED, 5).unwrap().failure.id;
+    let early = order_with(&case, DELAYED, &["web", "ingress"], 5).unwrap();
+    assert_eq!(format!("{:?}", early.failure.addresses), "[10.244.1.2]");
+    assert_eq!(*early.host_ports, [6443, 443]);
+    let id = |case: &Case, replicas| order_with(case, DELAYED, replicas, 9).unwrap().failure.id;
+    assert_eq!(id(&case, &["web", "ingress"]), early.failure.id);
+    assert_ne!(id(&case, &["web"]), early.failure.id);
+    // swimlet marks a Node before its delay has ended if it has announced its shutdown.
     mark_node(&mut case);
-    assert_eq!(targets(&case, ENFORCED, 40), EVERYTHING);
-    assert_ne!(order(&case, ENFORCED, 40).unwrap().failure.id, early);
+    case.suspect.unknown.as_mut().unwrap().ours = true;
+    assert_eq!(targets(&case, DELAYED, 9), EVERYTHING);
 }
 
 #[test]
@@ -116,7 +121,7 @@ fn proof_that_the_machine_is_off_ends_the_delay() {
 }
 
 #[test]
-fn a_worker_causes_no_order_during_its_delay() {
+fn a_worker_without_replicas_causes_no_order_during_its_delay() {
     assert_eq!(targets(&case(None), DELAYED, 5), "");
 }
 

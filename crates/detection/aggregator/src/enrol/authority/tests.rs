@@ -5,10 +5,8 @@ use kube::Client;
 use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use swimlet_cluster::certificates::trust::{
-    CERTIFICATES, NEXT_KEY, ROTATE_ANNOTATION, ROTATION_ANNOTATION,
-};
-use swimlet_standin::{Options, Standin};
+use swimlet_cluster::{CA_CERTIFICATES, NEXT_CA_KEY, ROTATE_ANNOTATION, ROTATION_ANNOTATION};
+use swimlet_fake_api::{FakeApi, Options};
 use temp_dir::TempDir;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -21,7 +19,7 @@ const CA: &str = "swimlet-ca";
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Installed {
-    _standin: Standin,
+    _fake_api: FakeApi,
     client: Client,
     secrets: Api<Secret>,
     bundles: Api<ConfigMap>,
@@ -42,10 +40,10 @@ impl Installed {
             namespaces: vec![NAMESPACE.to_owned()],
             ..Options::default()
         };
-        let standin = Standin::start(options).await.unwrap();
-        let client = standin.client_named("test").unwrap();
+        let fake_api = FakeApi::start(options).await.unwrap();
+        let client = fake_api.client_named("test").unwrap();
         let this = Self {
-            _standin: standin,
+            _fake_api: fake_api,
             secrets: Api::namespaced(client.clone(), NAMESPACE),
             bundles: Api::namespaced(client.clone(), NAMESPACE),
             client,
@@ -96,7 +94,7 @@ impl Installed {
                 .annotations
                 .unwrap_or_default()
                 .remove(ROTATION_ANNOTATION);
-            Some(json!([secret.data?, bundle.get(CERTIFICATES)?, stage]))
+            Some(json!([secret.data?, bundle.get(CA_CERTIFICATES)?, stage]))
         };
         let wait = async {
             loop {
@@ -119,7 +117,7 @@ async fn a_running_aggregator_restores_both_objects_even_during_a_rotation() {
     let mut aggregator = cluster.aggregator("a", Lifetimes::SHIPPED);
     aggregator.obtain().await;
     let before = cluster.stored().await;
-    assert!(before[0][NEXT_KEY].is_string() && before[2].is_string());
+    assert!(before[0][NEXT_CA_KEY].is_string() && before[2].is_string());
     let mut tasks = JoinSet::new();
     tasks.spawn(aggregator.renew_forever());
 

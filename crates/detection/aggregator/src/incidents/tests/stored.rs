@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{DeleteParams, PostParams};
 use serde_json::{Value, from_value, json};
-use swimlet_standin::{Options, Standin};
+use swimlet_fake_api::{FakeApi, Options};
 
 use super::*;
 
@@ -17,8 +17,8 @@ const OF_0_2_0: &str = r#"{"until_ms":1727999000000,"incidents":[{"node":"a","ui
 
 #[tokio::test]
 async fn a_record_of_0_2_0_outlives_its_owner_whole_and_never_without_an_owner() {
-    let standin = Standin::start(Options::default()).await.unwrap();
-    let client = standin.client().unwrap();
+    let fake_api = FakeApi::start(Options::default()).await.unwrap();
+    let client = fake_api.client().unwrap();
     let maps = Api::<ConfigMap>::namespaced(client.clone(), "default");
     let create = async |map: Value| {
         let map = from_value(map).unwrap();
@@ -42,7 +42,10 @@ async fn a_record_of_0_2_0_outlives_its_owner_whole_and_never_without_an_owner()
         let map = maps.get(CONFIG_MAP).await.unwrap();
         let [old, new] = [OF_0_2_0, &map.data.unwrap()["v1.json"]]
             .map(|text| serde_json::from_str::<Value>(text).unwrap());
-        assert_eq!(new["incidents"], old["incidents"]);
+        assert_eq!(new["incidents"].as_array().unwrap().len(), 1);
+        for (field, value) in old["incidents"][0].as_object().unwrap() {
+            assert_eq!(&new["incidents"][0][field], value, "{field}");
+        }
         assert_eq!(new["days"][0], old["days"][0]);
         map.metadata.owner_references.unwrap().remove(0).uid
     };
