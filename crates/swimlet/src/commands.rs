@@ -6,20 +6,15 @@ use std::process::ExitCode;
 
 use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
-use swimlet_agent::config::AgentConfig;
-use swimlet_agent::network_probe::{self, ProbeConfig};
-use swimlet_aggregator::config::AggregatorConfig;
-use swimlet_cli::Invocation;
-use swimlet_cli::config::ClientConfig;
-use swimlet_fencer::config::FencerConfig;
-use swimlet_process::os::raise_descriptor_limit;
-use swimlet_process::settings::{
-    Errors, For, Layers, arguments, cleaner_arguments, probe_arguments,
+use swimlet_agent::{AgentConfig, ProbeConfig};
+use swimlet_aggregator::AggregatorConfig;
+use swimlet_cli::{ClientConfig, Invocation};
+use swimlet_fencer::FencerConfig;
+use swimlet_process::{
+    Layers, LogFormat, LogLevel, SettingErrors, SettingsFor, Shutdown, cleaner_arguments,
+    print_text, probe_arguments, raise_descriptor_limit, setting_arguments, start_logging,
 };
-use swimlet_process::supervisor::Shutdown;
-use swimlet_process::terminal::out;
-use swimlet_telemetry::logs;
-use swimlet_transport::runtime::{multi_threaded, single_threaded};
+use swimlet_transport::{multi_threaded_runtime, single_threaded_runtime};
 use tokio::runtime::Runtime;
 
 use crate::manual;
@@ -69,7 +64,7 @@ pub(crate) fn run(args: impl IntoIterator<Item = OsString>) -> Result<ExitCode, 
         }
         Some(("man", flags)) => manual::write_man(command(false), flags).map_err(Failure::Run),
         _ => {
-            out(&format!("swimlet {}\n", env!("CARGO_PKG_VERSION")));
+            print_text(&format!("swimlet {}\n", env!("CARGO_PKG_VERSION")));
             Ok(())
         }
     };
@@ -82,7 +77,8 @@ fn called_by_kubectl(args: &[OsString]) -> bool {
     name.is_some_and(|name| name == "kubectl-swimlet")
 }
 
-/// The whole command line.
+/// The whole command line. `--help` keeps this order: the commands for an incident first, and the server
+/// roles last.
 pub(crate) fn command(by_kubectl: bool) -> Command {
     let name = if by_kubectl {
         "kubectl swimlet"
@@ -98,12 +94,20 @@ pub(crate) fn command(by_kubectl: bool) -> Command {
         )
         .subcommand_required(true)
         .arg_required_else_help(true)
+        .subcommands(swimlet_cli::commands())
+        .subcommand(swimlet_cli::history_command())
+        .subcommand(swimlet_cli::network_command())
+        .subcommand(swimlet_cli::impact_command())
+        .subcommands(swimlet_cli::drill_commands())
+        .subcommands(cfg_select! { feature = "demo" => Some(swimlet_demo::command()), _ => None::<Command>, })
+        .subcommands(manual::commands())
+        .subcommand(Command::new("version").about("Print the version"))
         .subcommand(
             Command::new("agent")
                 .about(
                     "Run the node agent, which probes its peers and needs no Kubernetes API access",
                 )
-                .args(arguments(For::Agent)),
+                .args(setting_arguments(SettingsFor::Agent)),
         )
         .subcommand(
             Command::new("aggregator")
@@ -111,7 +115,7 @@ pub(crate) fn command(by_kubectl: bool) -> Command {
                     "Run an aggregator; the elected leader verifies failures and marks nodes \
                      Ready=Unknown",
                 )
-                .args(arguments(For::Aggregator)),
+                .args(setting_arguments(SettingsFor::Aggregator)),
         )
         .subcommand(
             Command::new("fencer")
@@ -119,7 +123,7 @@ pub(crate) fn command(by_kubectl: bool) -> Command {
                     "Run a fencer; the elected leader proves that an unreachable machine is off and \
                      releases its pods",
                 )
-                .args(arguments(For::Fencer)),
+                .args(setting_arguments(SettingsFor::Fencer)),
         )
         .subcommand(
             Command::new("network-probe")
@@ -131,20 +135,12 @@ pub(crate) fn command(by_kubectl: bool) -> Command {
                 .about("Run a connection cleaner, which closes its node's connections to a dead node")
                 .args(cleaner_arguments()),
         )
-        .subcommands(swimlet_cli::commands())
-        .subcommand(swimlet_cli::history_command())
-        .subcommand(swimlet_cli::network_command())
-        .subcommand(swimlet_cli::impact_command())
-        .subcommands(swimlet_cli::drill_commands())
-        .subcommands(cfg_select! { feature = "demo" => Some(swimlet_demo::command()), _ => None::<Command>, })
-        .subcommands(manual::commands())
-        .subcommand(Command::new("version").about("Print the version"))
 }
 
 fn run_agent(flags: &ArgMatches) -> Result<(), Failure> {
-    let (layers, errors) = layers(For::Agent, flags);
+    let (layers, errors) = layers(SettingsFor::Agent, flags);
     let config = AgentConfig::parse(&layers, errors).map_err(usage)?;
-    let runtime = single_threaded().map_err(|error| Failure::Run(error.into()))?;
+    let runtime = single_threaded_runtime().map_err(|error| Failure::Run(error.into()))?;
     let log = (config.member.log_format, config.member.log_level.clone());
     start(log, runtime, |shutdown| {
         swimlet_agent::run(config, shutdown)
@@ -152,7 +148,7 @@ fn run_agent(flags: &ArgMatches) -> Result<(), Failure> {
 }
 
 fn run_aggregator(flags: &ArgMatches) -> Result<(), Failure> {
-    let (layers, errors) = layers(For::Aggregator, flags);
+    let (layers, errors) = layers(SettingsFor::Aggregator, flags);
     let config = AggregatorConfig::parse(&layers, errors).map_err(usage)?;
     let shown = shown(&layers);
     let log = (config.member.log_format, config.member.log_level.clone());
@@ -162,7 +158,7 @@ fn run_aggregator(flags: &ArgMatches) -> Result<(), Failure> {
 }
 
 fn run_fencer(flags: &ArgMatches) -> Result<(), Failure> {
-    let (layers, errors) = layers(For::Fencer, flags);
+    let (layers, errors) = layers(SettingsFor::Fencer, flags);
     let config = FencerConfig::parse(&layers, errors).map_err(usage)?;
     let log = (config.log_format, config.log_level.clone());
     start(log, runtime()?, |shutdown| {
@@ -171,35 +167,35 @@ fn run_fencer(flags: &ArgMatches) -> Result<(), Failure> {
 }
 
 fn run_network_probe(flags: &ArgMatches) -> Result<(), Failure> {
-    let mut errors = Errors::default();
+    let mut errors = SettingErrors::default();
     let layers = Layers::collect_for_probe(flags, |name| std::env::var(name).ok(), &mut errors);
     let config = ProbeConfig::parse(&layers, errors).map_err(usage)?;
-    let runtime = single_threaded().map_err(|error| Failure::Run(error.into()))?;
+    let runtime = single_threaded_runtime().map_err(|error| Failure::Run(error.into()))?;
     let log = (config.log_format, config.log_level.clone());
     start(log, runtime, |shutdown| {
-        network_probe::run(config, shutdown)
+        swimlet_agent::run_network_probe(config, shutdown)
     })
 }
 
 #[cfg(target_os = "linux")]
 fn run_connection_cleaner(flags: &ArgMatches) -> Result<(), Failure> {
-    use swimlet_agent::connection_cleaner::{CleanerConfig, run};
-    let mut errors = Errors::default();
+    use swimlet_agent::{CleanerConfig, run_cleaner};
+    let mut errors = SettingErrors::default();
     let layers = Layers::collect_for_cleaner(flags, |name| std::env::var(name).ok(), &mut errors);
     let config = CleanerConfig::parse(&layers, errors).map_err(usage)?;
-    let runtime = single_threaded().map_err(|error| Failure::Run(error.into()))?;
+    let runtime = single_threaded_runtime().map_err(|error| Failure::Run(error.into()))?;
     let log = (config.log_format, config.log_level.clone());
-    start(log, runtime, |shutdown| run(config, shutdown))
+    start(log, runtime, |shutdown| run_cleaner(config, shutdown))
 }
 
 fn run_drill_pod(flags: &ArgMatches) -> Result<(), Failure> {
-    let runtime = single_threaded().map_err(|error| Failure::Run(error.into()))?;
+    let runtime = single_threaded_runtime().map_err(|error| Failure::Run(error.into()))?;
     let done = runtime.block_on(swimlet_cli::run_drill_pod(flags));
     done.map_err(Failure::Run)
 }
 
 fn run_client(invocation: Invocation, flags: &ArgMatches) -> Result<ExitCode, Failure> {
-    let (layers, errors) = layers(For::Client, flags);
+    let (layers, errors) = layers(SettingsFor::Client, flags);
     let config = ClientConfig::parse(&layers, errors).map_err(usage)?;
     let runtime = runtime()?;
     let answer = runtime.block_on(swimlet_cli::run(invocation, config));
@@ -218,8 +214,8 @@ fn run_demo(flags: &ArgMatches) -> Result<(), Failure> {
 }
 
 /// Settings in order: flags, environment, file, defaults.
-fn layers(role: For, flags: &ArgMatches) -> (Layers, Errors) {
-    let mut errors = Errors::default();
+fn layers(role: SettingsFor, flags: &ArgMatches) -> (Layers, SettingErrors) {
+    let mut errors = SettingErrors::default();
     let layers = Layers::collect(role, flags, |name| std::env::var(name).ok(), &mut errors);
     (layers, errors)
 }
@@ -231,20 +227,20 @@ fn shown(layers: &Layers) -> Value {
     Value::Object(layers.shown().map(setting).collect())
 }
 
-fn usage(errors: Errors) -> Failure {
+fn usage(errors: SettingErrors) -> Failure {
     Failure::Usage(format!("swimlet: {errors}"))
 }
 
 /// Starts logging and listens for signals, then runs a role: a SIGTERM during its start counts.
 fn start<F>(
-    (format, level): (logs::Format, logs::Level),
+    (format, level): (LogFormat, LogLevel),
     runtime: Runtime,
     role: impl FnOnce(Shutdown) -> F,
 ) -> Result<(), Failure>
 where
     F: Future<Output = anyhow::Result<()>>,
 {
-    logs::start(format, &level)
+    start_logging(format, &level)
         .map_err(|error| Failure::Run(anyhow::anyhow!("cannot set up logging: {error}")))?;
     raise_descriptor_limit();
     let done = runtime.block_on(async {
@@ -257,7 +253,7 @@ where
 }
 
 fn runtime() -> Result<Runtime, Failure> {
-    multi_threaded().map_err(|error| Failure::Run(error.into()))
+    multi_threaded_runtime().map_err(|error| Failure::Run(error.into()))
 }
 
 /// Checks that `subcommand` runs on `os`, a value of [`std::env::consts::OS`].
@@ -279,6 +275,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn help_starts_with_the_commands_for_an_incident_and_ends_with_the_server_roles() {
+        let help = command(true).term_width(0).render_help().to_string();
+        let listed = help.lines().skip_while(|line| *line != "Commands:").skip(1);
+        let names = listed.map_while(|line| line.split_whitespace().next());
+        let names = Vec::from_iter(names).join(" ");
+        assert!(names.starts_with("status explain pause resume "), "{help}");
+        let roles = "agent aggregator fencer network-probe connection-cleaner help";
+        assert!(names.ends_with(roles), "{help}");
+    }
+
+    #[test]
     fn members_need_linux_and_client_commands_run_anywhere() {
         let refused = |os| {
             let command = command(false);
@@ -294,7 +301,7 @@ mod tests {
         assert_eq!(
             refused("windows"),
             if cfg!(feature = "demo") {
-                "agent aggregator fencer network-probe connection-cleaner demo"
+                "demo agent aggregator fencer network-probe connection-cleaner"
             } else {
                 "agent aggregator fencer network-probe connection-cleaner"
             }

@@ -8,7 +8,7 @@ mod manual;
 
 use std::process::ExitCode;
 
-use swimlet_process::terminal::say;
+use swimlet_process::say;
 
 use commands::Failure;
 

@@ -6,7 +6,7 @@ use anyhow::Context;
 use clap::{Arg, ArgMatches, Command, value_parser};
 use clap_complete::Shell;
 
-use swimlet_process::terminal::out;
+use swimlet_process::print_text;
 
 /// The commands that print or write them.
 pub(crate) fn commands() -> [Command; 2] {
@@ -42,7 +42,7 @@ pub(crate) fn complete(mut command: Command, flags: &ArgMatches) {
     let name = command.get_name().to_owned();
     let mut script = Vec::new();
     clap_complete::generate(*shell, &mut command, name, &mut script);
-    out(&String::from_utf8_lossy(&script));
+    print_text(&String::from_utf8_lossy(&script));
 }
 
 /// Writes the man pages of `command` where `flags` say.

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use swimlet_fixtures::transport::write_credentials;
 use swimlet_rig::{eventually, http_get, metric};
-use swimlet_transport::ca::Authority;
+use swimlet_transport::Authority;
 use temp_dir::TempDir;
 
 /// Generous: the machine that runs this is shared.

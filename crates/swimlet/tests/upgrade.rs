@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use swimlet_rig::{eventually, http_get, metric};
 
-use swimlet_fixtures::mesh::{AGGREGATORS, Mesh};
+use swimlet_fixtures::mesh::{AGGREGATORS, Mesh, name};
 
 const MEMBERS: usize = 50;
 const NODES: usize = MEMBERS - AGGREGATORS;
@@ -47,7 +47,7 @@ async fn a_rolling_upgrade_of_fifty_members_marks_no_live_node() {
 
     mesh.kill(NODES - 1).await;
     eventually(SOON, "the dead node to be marked", async || {
-        Ok((mesh.writes() > 0).then_some(()))
+        Ok(mesh.written().contains(&name(NODES - 1)).then_some(()))
     })
     .await
     .unwrap();

@@ -12,7 +12,7 @@ use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use swimlet_fixtures::transport::write_credentials;
 use swimlet_rig::{eventually, http_get, metric};
-use swimlet_transport::ca::Authority;
+use swimlet_transport::Authority;
 use temp_dir::TempDir;
 
 use crate::network::{Host, Network};

@@ -10,8 +10,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
-use swimlet_cleaner::Settings;
-use swimlet_cleaner::hooks::{Sweeper, misses_service, test_kernel};
+use swimlet_cleaner::{Settings, Sweeper, misses_service, test_kernel};
 use temp_dir::TempDir;
 
 use crate::SOON;

@@ -3,9 +3,10 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use swimlet_protocol::frame::PortAnswer::{self, Refuses, Silent};
-use swimlet_protocol::frame::{Verify, VerifySubject};
-use swimlet_protocol::{Bounded, Frame, Identity};
+use swimlet_protocol::{
+    Bounded, Frame, Identity, PortAnswer, PortAnswer::Refuses, PortAnswer::Silent, Verify,
+    VerifySubject,
+};
 use swimlet_transport::{Config, Credentials, Event, EventReceiver, Transport};
 use tokio::time::{sleep, timeout};
 

@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use swimlet_protocol::frame::PortAnswer::{self, Refuses, Silent, Untried};
-use swimlet_transport::check::{is_local, kubelet_reply};
+use swimlet_protocol::{PortAnswer, PortAnswer::Refuses, PortAnswer::Silent, PortAnswer::Untried};
+use swimlet_transport::{is_local, kubelet_reply};
 
 use crate::SOON;
 use crate::network::{Host, Network};

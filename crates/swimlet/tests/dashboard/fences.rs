@@ -1,7 +1,7 @@
 //! The open fences on the status page.
 
+use swimlet_fake_api::{Answer, Matcher};
 use swimlet_fixtures::fencing::{set_status, stalled_fence};
-use swimlet_standin::{Answer, Matcher};
 
 use super::*;
 
@@ -16,8 +16,8 @@ async fn fences_are_shown_as_text_until_they_end_and_without_an_aggregator() {
     let is_hidden = "document.querySelector('#fences').hidden";
     assert_eq!(browser.eval(is_hidden), true);
 
-    stalled_fence(leader.standin(), "db-1", EVIL).await;
-    stalled_fence(leader.standin(), "db-2", "").await;
+    stalled_fence(leader.fake_api(), "db-1", EVIL).await;
+    stalled_fence(leader.fake_api(), "db-2", "").await;
     browser.until("#fences", "2 open fences, 2 stalled");
     assert_eq!(browser.eval(is_hidden), false);
     for part in [
@@ -37,10 +37,10 @@ async fn fences_are_shown_as_text_until_they_end_and_without_an_aggregator() {
     leader.die().await;
     browser.until("#word", "Unavailable");
     let ended = json!({ "phase": "Aborted" });
-    set_status(leader.standin(), "NodeFence", "db-1", ended).await;
+    set_status(leader.fake_api(), "NodeFence", "db-1", ended).await;
     browser.until("#fences", "1 open fence,");
     let lists = Matcher::any().resource("nodefences");
-    leader.standin().answer_all(lists, Answer::forbidden("no"));
+    leader.fake_api().answer_all(lists, Answer::forbidden("no"));
     browser.until("#fences", "not allowed to list nodefences.swimlet.dev");
     assert_eq!(browser.faults(), [&Value::Null; 0]);
     leader.end().await;

@@ -10,7 +10,7 @@ async fn stored_incidents_are_shown_as_text() {
     let leader = Leader::start("incidents", cluster(3, |_| false)).await;
     let record = json!({ "incidents": [{ "node": EVIL, "outcome": "brief" }] }).to_string();
     let map = json!({ "metadata": { "name": "swimlet-history" }, "data": { "v1.json": record } });
-    let maps = Api::<ConfigMap>::namespaced(leader.standin().client().unwrap(), "swimlet-system");
+    let maps = Api::<ConfigMap>::namespaced(leader.fake_api().client().unwrap(), "swimlet-system");
     let map = serde_json::from_value(map).unwrap();
     maps.create(&PostParams::default(), &map).await.unwrap();
     let dashboard = leader.dashboard(program());

@@ -9,20 +9,24 @@
     reason = "a test that cannot go on fails"
 )]
 
+mod accounts;
 mod fences;
 mod incidents;
+mod layout;
 mod network;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::{Api, Patch, PatchParams};
 use serde_json::{Value, json};
 
 use swimlet_fixtures::browser::Browser;
 use swimlet_fixtures::leader::{Dashboard, EVIL, Leader};
 use swimlet_fixtures::mesh::Mesh;
-use swimlet_fixtures::synthetic::{change, cluster, name};
+use swimlet_fixtures::synthetic::{account, change, cluster, episode, name};
 
 const WINDOW: (u32, u32) = (1_280, 900);
 
@@ -30,49 +34,102 @@ fn program() -> &'static Path {
     Path::new(env!("CARGO_BIN_EXE_swimlet"))
 }
 
-/// A node crashes, and then the leader. The page shows both, and then the new leader.
+/// Opens the page of a fake leader, and waits for its first data.
+fn open(leader: &Leader, window: (u32, u32)) -> (Dashboard, Browser) {
+    let dashboard = leader.dashboard(program());
+    let mut browser = Browser::start(leader.folder.path());
+    browser.open(&dashboard.url, window);
+    browser.until("#pulse", "live");
+    (dashboard, browser)
+}
+
+/// Records every text that the banner has from now on, however briefly.
+fn record_banners(browser: &mut Browser) {
+    browser.eval(
+        "window.banners = []; {
+            const state = document.querySelector('#state');
+            const observer = new MutationObserver(() => banners.push(state.innerText));
+            observer.observe(state, { subtree: true, childList: true });
+        }",
+    );
+}
+
+fn banners(browser: &mut Browser) -> Vec<String> {
+    serde_json::from_value(browser.eval("banners")).unwrap()
+}
+
+/// Opens a node's panel through the search.
+fn open_panel(browser: &mut Browser, node: &str) {
+    browser.eval(&format!(
+        "for (const search of [document.querySelector('#search')]) {{
+            const find = (text) => {{ search.value = text; search.dispatchEvent(new Event('input')); }};
+            find({node:?});
+            document.querySelector('#list button').click();
+            find('');
+        }}"
+    ));
+    browser.until("#node dl", "Reported by");
+}
+
+/// Gives each aggregator a Ready pod on its node.
+async fn add_aggregator_pods(mesh: &Mesh, nodes: usize) {
+    let pods = Api::<Pod>::namespaced(mesh.fake_api().client().unwrap(), "swimlet-system");
+    for (index, address) in mesh.targets().into_iter().skip(nodes).enumerate() {
+        let (pod, params) = (format!("aggregator-{}", index + 1), PatchParams::default());
+        swimlet_fixtures::leader::pod(mesh.fake_api(), &pod, address).await;
+        let patch = Patch::Merge(json!({
+            "spec": { "nodeName": swimlet_fixtures::mesh::name(index) },
+            "status": { "conditions": [{ "type": "Ready", "status": "True" }] },
+        }));
+        pods.patch(&pod, &params, &patch).await.unwrap();
+        pods.patch_status(&pod, &params, &patch).await.unwrap();
+    }
+}
+
+/// A node crashes, and then the leader's node. The page shows both, and then the new leader.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_shows_a_crash_and_a_leader_failover_in_a_real_mesh() {
     const NODES: usize = 6;
     let mesh = Mesh::start(NODES, program()).await;
-    for (index, address) in mesh.targets().into_iter().skip(NODES).enumerate() {
-        swimlet_fixtures::leader::pod(
-            mesh.standin(),
-            &format!("aggregator-{}", index + 1),
-            address,
-        )
-        .await;
-    }
-    swimlet_fixtures::leader::kubeconfig(mesh.folder(), mesh.standin());
+    add_aggregator_pods(&mesh, NODES).await;
+    swimlet_fixtures::leader::kubeconfig(mesh.folder(), mesh.fake_api());
     let dashboard = Dashboard::start(program(), mesh.folder());
     let mut browser = Browser::start(mesh.folder());
     browser.open(&dashboard.url, WINDOW);
     browser.until("#headline", "No node is down (6 in total)");
     browser.until("#legend", "6 alive");
     network::shows_the_hosts_of_a_real_mesh(&mut browser);
+    accounts::shows_a_healthy_node_and_its_hold(&mesh, &mut browser).await;
 
     mesh.kill(NODES - 1).await;
     browser.until("#headline", "1 of 6 nodes is down");
     browser.until("#list", "Unreachable (NoPacketFromHost)");
-    browser.until("#episodes", "written");
+    browser.until("#down", "node-6: marked Ready=Unknown by swimlet");
+    browser.until("#episodes", "(cause: silent host); Node marked; open");
     assert!(browser.text("#episodes").contains("node-6"));
     browser.eval("document.querySelector('#episodes button').click()");
     browser.until("#node", "The host responds to no probe");
     browser.until("#node", "NodeUnreachableFromPeers");
+    for place in ["#node dl", "#list", "#incidents"] {
+        browser.until(place, "silent host");
+    }
     browser.until("#incidents", "node-6");
 
     let leader = browser.text("#facts dd");
-    let index = leader
-        .strip_prefix("node-")
-        .unwrap()
-        .parse::<usize>()
-        .unwrap();
-    mesh.stop_aggregator(index - 1);
-    browser.until("#word", "Unavailable");
-    browser.until("#word", "Working");
+    let number = leader.strip_prefix("node-").unwrap();
+    let index = number.parse::<usize>().unwrap() - 1;
+    record_banners(&mut browser);
+    mesh.stop_aggregator(index);
+    mesh.kill(index).await;
+    browser.until("#headline", "Looking for the new leader");
+    browser.until("#state", "2 of 6 nodes are down");
     assert_ne!(browser.text("#facts dd"), leader);
-    // The new leader detects the failure again.
-    browser.until("#headline", "1 of 6 nodes is down");
+    for banner in banners(&mut browser) {
+        let wrong = ["No aggregator", "allow TCP", "renewed", "No node is down"];
+        let is_wrong = wrong.iter().any(|text| banner.contains(text));
+        assert!(banner.contains("node-6") && !is_wrong, "{banner}");
+    }
+    browser.until("#host-network", "its node is down");
     assert_eq!(browser.faults(), [&Value::Null; 0]);
 }
 
@@ -87,7 +144,9 @@ async fn a_hostile_name_stays_text() {
         live["head"][key] = json!(EVIL);
     }
     live["head"]["brakes"] = json!([EVIL]);
-    live["episodes"] = json!([{ "verdict": EVIL, "rule": EVIL, "outcome": EVIL, "first_ms_ago": 1, "last_ms_ago": 1,
+    live["accounts"][EVIL] = account("no", EVIL, EVIL);
+    live["accounts"][EVIL]["cause"] = json!(EVIL);
+    live["episodes"] = json!([{ "verdict": EVIL, "cause": EVIL, "outcome": EVIL, "first_ms_ago": 1, "last_ms_ago": 1,
         "nodes": 1, "ended": 0, "ended_ms_ago": null, "names": [EVIL] }]);
     let leader = Leader::start("hostile", live).await;
     let dashboard = leader.dashboard(program());
@@ -101,6 +160,7 @@ async fn a_hostile_name_stays_text() {
         "#facts",
         "#cluster",
         "#details",
+        "#down",
     ] {
         browser.until(selector, shown);
     }
@@ -124,17 +184,16 @@ async fn a_hostile_name_stays_text() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn with_nothing_behind_swimlet_an_unmarked_node_is_not_working() {
-    for (mode, down_s, word) in [
-        ("enforce", 600, "Working"),
-        ("enforce", 1_200, "Degraded"),
-        ("observe", 600, "Warning"),
+    for (mode, awaits, down_s, word) in [
+        ("enforce", "hold", 600, "Working"),
+        ("enforce", "hold", 1_200, "Degraded"),
+        ("enforce", "delay", 1_200, "Working"),
+        ("enforce", "evidence", 60, "Degraded"),
+        ("observe", "hold", 600, "Warning"),
     ] {
         let mut live = cluster(3, |_| false);
-        let words = live["words"].as_array_mut().unwrap();
-        let verdict = words.len();
-        words.extend([json!("Withheld"), json!("Hold")]);
-        let node = &mut live["nodes"][0];
-        (node[2], node[3], node[6]) = (json!(verdict), json!(verdict + 1), json!(down_s * 1_000));
+        live["accounts"][name(0)] = account("no", awaits, "not marked");
+        live["accounts"][name(0)]["for_ms"] = json!(down_s * 1_000);
         live["head"]["regime"] = json!("external");
         live["head"]["mode"] = json!(mode);
         let leader = Leader::start("external", live).await;
@@ -152,7 +211,7 @@ async fn with_nothing_behind_swimlet_an_unmarked_node_is_not_working() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_an_open_case_is_suspect() {
     let mut live = cluster(3, |_| false);
-    live["nodes"][0][5] = json!(true);
+    live["accounts"][name(0)] = json!({ "health": "suspect", "verdict": "Alive", "marked": "no" });
     let leader = Leader::start("suspect", live).await;
     let dashboard = leader.dashboard(program());
     let mut browser = Browser::start(leader.folder.path());
@@ -189,14 +248,15 @@ async fn a_node_is_down_if_kubernetes_marked_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_silent_host_is_down_whatever_its_verdict() {
     let mut live = cluster(3, |_| false);
-    live["silent"] = json!([name(0)]);
+    live["accounts"][name(0)] = account("no", "evidence", "not marked; waiting for more evidence");
     let leader = Leader::start("silent", live).await;
     let dashboard = leader.dashboard(program());
     let mut browser = Browser::start(leader.folder.path());
     browser.open(&dashboard.url, WINDOW);
     browser.until("#headline", "1 of 3 nodes is down");
-    browser.until("#details", "1 node not marked");
-    browser.until("#list", "Silent to its peers");
+    browser.until("#legend", "1 down, not marked");
+    browser.until("#list", "not marked; waiting for more evidence");
+    browser.until("#list", "silent host");
     leader.end().await;
 }
 
@@ -211,6 +271,8 @@ async fn every_node_is_accessible_by_keyboard_and_screen_reader() {
     browser.open(&dashboard.url, WINDOW);
     browser.until("#headline", "1 of 5,000 nodes is down");
 
+    browser.press("Tab");
+    assert_eq!(browser.text("#down :focus"), name(SECOND));
     browser.press("Tab");
     browser.press("ArrowRight");
     let tree = browser.call("Accessibility.getFullAXTree", json!({}));
@@ -262,6 +324,7 @@ async fn every_node_is_accessible_by_keyboard_and_screen_reader() {
 async fn text_has_enough_contrast_in_both_colour_schemes() {
     let mut live = cluster(30, |index| index % 3 == 1);
     live["head"]["brakes"] = json!(["minority"]);
+    live["episodes"] = json!([episode(&[name(1)], "Node marked")]);
     let leader = Leader::start("contrast", live).await;
     leader.set_network(swimlet_fixtures::synthetic::broken_network(
         "node-1", "zone-a",
@@ -312,6 +375,36 @@ async fn the_page_shows_65000_nodes_and_the_loss_of_the_leader() {
     browser.until("#pulse", "stale");
     drop(dashboard);
     browser.until("#headline", "has exited");
+    leader.end().await;
+}
+
+/// The command's own timeouts come first, and then the page's.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_api_server_is_retried() {
+    let leader = Leader::start("slow", cluster(3, |index| index == 0)).await;
+    let (_dashboard, mut browser) = open(&leader, WINDOW);
+    open_panel(&mut browser, &name(0));
+    record_banners(&mut browser);
+    let delay = std::time::Duration::from_secs(30);
+    (leader.fake_api()).delay_all(swimlet_fake_api::Matcher::any(), delay);
+    browser.until("#word", "Retrying");
+    browser.until("#node-body", "Retrying");
+
+    browser.eval(
+        "window.timeout = AbortSignal.timeout;
+        AbortSignal.timeout = () => timeout.call(AbortSignal, 100)",
+    );
+    browser.until("#details", "The API server is slow");
+    for place in ["#node-body", "#incidents-summary", "#network"] {
+        browser.until(place, "Retrying: the API server is slow");
+    }
+    for banner in banners(&mut browser) {
+        assert!(banner.starts_with("Retrying"), "{banner}");
+    }
+
+    browser.eval("void (AbortSignal.timeout = timeout)");
+    leader.fake_api().clear_answers();
+    browser.until("#word", "Working");
     leader.end().await;
 }
 

@@ -106,6 +106,15 @@ async fn through_proxy(kubeconfig: &Path) -> Result<(), String> {
     swimlet(&file, &["--context=proxy"]).await
 }
 
+/// A user whose credential plugin prints this status.
+fn plugin(status: &Value) -> Value {
+    let credential = json!({ "apiVersion": "client.authentication.k8s.io/v1beta1",
+        "kind": "ExecCredential", "spec": {}, "status": status });
+    json!({ "exec": { "apiVersion": credential["apiVersion"], "command": "echo",
+        "args": [credential.to_string()], "env": null, "interactiveMode": "IfAvailable",
+        "provideClusterInfo": false } })
+}
+
 /// Each shape's name, cluster and user, and the cause if the plugin refuses it.
 async fn shapes(
     lab: &Lab,
@@ -114,11 +123,14 @@ async fn shapes(
     let admin =
         kube::config::Kubeconfig::read_from(cluster.kubeconfig(&User::Admin).await.unwrap());
     let token = json!(admin.unwrap().auth_infos[0].auth_info);
-    let credential = json!({ "apiVersion": "client.authentication.k8s.io/v1beta1",
-        "kind": "ExecCredential", "spec": {}, "status": token });
-    let exec = json!({ "exec": { "apiVersion": credential["apiVersion"], "command": "echo",
-        "args": [credential.to_string()], "env": null, "interactiveMode": "IfAvailable",
-        "provideClusterInfo": false } });
+    let exec = plugin(&token);
+    let issued = lab.user(P256, 1);
+    let pem = |key: &str| {
+        let pem = BASE64_STANDARD.decode(issued[key].as_str().unwrap());
+        String::from_utf8(pem.unwrap()).unwrap()
+    };
+    let issued = json!({ "clientCertificateData": pem("client-certificate-data"),
+        "clientKeyData": pem("client-key-data") });
     let trust = || json!({ "certificate-authority": cluster.ca_file() });
     let leaf = json!({ "certificate-authority": cluster.host().folder().join("serving.crt") });
     let named =
@@ -154,6 +166,7 @@ async fn shapes(
         ),
         ("server-name", named, token.clone(), None),
         ("eks", trust(), exec, None),
+        ("teleport", trust(), plugin(&issued), None),
         ("wrapped", trust(), wrapped, None),
         ("empty", trust(), empty, None),
         ("p521", trust(), p521, Some("the client key must be")),

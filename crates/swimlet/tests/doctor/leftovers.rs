@@ -6,7 +6,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Namespace, Node};
 use kube::api::{Patch, PatchParams};
 use swimlet_fixtures::control_plane::{base, control_plane_with};
-use swimlet_rig::{Component, ControlPlane, Options, output_of, repository};
+use swimlet_rig::{Component, ControlPlane, Options, helm_binary, output_of, repository};
 use tokio::task::JoinSet;
 
 use super::*;
@@ -14,10 +14,10 @@ use super::*;
 const GUIDE: &str = include_str!("../../../../docs/operate/upgrade.md");
 
 /// Runs commands as an admin would, beside a clone and a kustomization. Returns what they print.
-async fn shell(cluster: &ControlPlane, script: &str) -> String {
+pub(super) async fn shell(cluster: &ControlPlane, script: &str) -> String {
     let folder = cluster.folder().join("admin");
     if !folder.exists() {
-        std::fs::create_dir_all(folder.join("swimlet")).unwrap();
+        std::fs::create_dir_all(&folder).unwrap();
         let kubectl = Component::Kubectl.command().unwrap();
         symlink(kubectl.get_program(), folder.join("kubectl")).unwrap();
         symlink(
@@ -25,11 +25,8 @@ async fn shell(cluster: &ControlPlane, script: &str) -> String {
             folder.join("kubectl-swimlet"),
         )
         .unwrap();
-        symlink(
-            repository().join("daemonset"),
-            folder.join("swimlet/daemonset"),
-        )
-        .unwrap();
+        symlink(repository().join("daemonset"), folder.join("daemonset")).unwrap();
+        symlink(helm_binary().unwrap(), folder.join("helm")).unwrap();
         symlink(base(), folder.join("my-cluster")).unwrap();
     }
     let mut shell = Command::new("/usr/bin/timeout");
@@ -38,6 +35,7 @@ async fn shell(cluster: &ControlPlane, script: &str) -> String {
         "KUBECONFIG",
         cluster.kubeconfig(&User::Admin).await.unwrap(),
     );
+    shell.env("HOME", &folder);
     output_of(shell.env("PATH", &folder).current_dir(&folder)).unwrap()
 }
 

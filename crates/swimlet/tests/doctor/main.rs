@@ -4,6 +4,8 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 mod drill;
+mod events;
+mod helm;
 mod kubeconfigs;
 mod leftovers;
 mod rejected_pods;
@@ -44,46 +46,39 @@ async fn wait_findings(kubeconfig: &Path, expected: &[(&str, &str, &str)]) -> St
     found.await.unwrap()
 }
 
-/// Creates two pages of pods. Only the last pod has a toleration of its own.
-async fn create_workload(pods: &Api<Pod>) {
-    let short = json!([{ "key": "node.kubernetes.io/unreachable", "operator": "Exists",
-        "effect": "NoExecute", "tolerationSeconds": 5 }]);
-    let apps = (0..500).map(|index| (format!("app-{index}"), Value::Null));
-    for (name, tolerations) in apps.chain([("osd".to_owned(), short)]) {
-        let pod = json!({ "metadata": { "name": name }, "spec": {
-            "containers": [{ "name": "c", "image": "registry.example/a:1" }],
-            "tolerations": tolerations,
-        } });
-        let pod = serde_json::from_value(pod).unwrap();
-        pods.create(&PostParams::default(), &pod).await.unwrap();
-    }
+/// Creates a pod that an early mark of its Node would evict.
+async fn create_short_lived_pod(pods: &Api<Pod>) {
+    let pod = json!({ "metadata": { "name": "osd" }, "spec": {
+        "containers": [{ "name": "c", "image": "registry.example/a:1" }],
+        "tolerations": [{ "key": "node.kubernetes.io/unreachable", "operator": "Exists",
+            "effect": "NoExecute", "tolerationSeconds": 5 }],
+    } });
+    let pod = serde_json::from_value(pod).unwrap();
+    pods.create(&PostParams::default(), &pod).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn doctor_reads_all_pods_and_tries_a_heartbeat_request_without_a_change() {
+async fn doctor_accepts_short_tolerations_and_tries_a_heartbeat_request_without_a_change() {
     let cluster = control_plane().await;
     let client = cluster.client(&User::Admin).await.unwrap();
     let agents: Api<Pod> = Api::namespaced(client.clone(), NAMESPACE);
     make_running(&agents, agent_pod("agent", "a")).await;
-    create_workload(&Api::default_namespaced(client.clone())).await;
+    create_short_lived_pod(&Api::default_namespaced(client.clone())).await;
     let before = agents.get("agent").await.unwrap();
 
     let admin = cluster.kubeconfig(&User::Admin).await.unwrap();
     let no_webhook = ("webhooks", "fine", "none matches");
-    let evicted = "1 pod with an unreachable toleration under 60 s: default/osd.";
     let admitted = (DRY_RUN, "fine", "swimlet-system/agent is admitted");
-    let found = [("brief outages", "odd", evicted), no_webhook, admitted];
-    assert!(
-        !wait_findings(&admin, &found)
-            .await
-            .contains("admission policy")
-    );
+    let found = wait_findings(&admin, &[no_webhook, admitted]).await;
+    for check in ["admission policy", "brief outages"] {
+        assert!(!found.contains(check), "{found}");
+    }
     assert_eq!(agents.get("agent").await.unwrap(), before);
 
     let anna = User::service_account("default", "anna");
     let anna = cluster.kubeconfig(&anna).await.unwrap();
     let unknown = |name| (name, "unknown", "cannot check");
-    wait_findings(&anna, &["brief outages", "webhooks", DRY_RUN].map(unknown)).await;
+    wait_findings(&anna, &["webhooks", DRY_RUN].map(unknown)).await;
     for binding in [
         "clusterrolebinding anna --clusterrole=swimlet-cli",
         "rolebinding anna --role=swimlet-cli --namespace=swimlet-system",
@@ -92,13 +87,7 @@ async fn doctor_reads_all_pods_and_tries_a_heartbeat_request_without_a_change() 
         cluster.kubectl(&command).await;
     }
     let not_allowed = (DRY_RUN, "unknown", "not allowed to impersonate");
-    wait_findings(&anna, &[unknown("brief outages"), no_webhook, not_allowed]).await;
-
-    // Like the policy of 0.2.0, this one has no variable for heartbeat requests.
-    let old = r#"{"spec":{"variables":null,"validations":[{"expression":"false"}]}}"#;
-    let patch = format!("patch validatingadmissionpolicy swimlet-nodes --type=merge -p {old}");
-    cluster.kubectl(&patch).await;
-    wait_findings(&anna, &[("admission policy", "odd", "older release")]).await;
+    wait_findings(&anna, &[no_webhook, not_allowed]).await;
 
     // Its Service does not exist, and it applies to the aggregator alone.
     let by_aggregator = "request.userInfo.username.endsWith(':swimlet-aggregator')";

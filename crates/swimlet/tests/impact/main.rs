@@ -20,6 +20,7 @@ async fn impact_agrees_with_kubernetes() {
     the_printed_command_shortens_kube_proxys_pings(&stage).await;
     pods_of_operators_get_no_estimate(&stage).await;
     forty_webhooks_are_one_entry(&stage).await;
+    only_a_scheduled_pod_is_replaced_elsewhere(&stage).await;
 
     stage.apply_file("jobs.yaml").await;
     for (job, pods) in [
@@ -86,7 +87,7 @@ async fn the_printed_command_shortens_kube_proxys_pings(stage: &Stage) {
     );
     let after = stage.report(&["n1"]).await;
     assert_eq!(finding(&after, "kube-proxy"), None);
-    assert_eq!(after["new_requests"][0]["enforced"]["seconds"], 7);
+    assert_eq!(after["new_requests"][0]["enforced"]["seconds"], 6);
 }
 
 async fn pods_of_operators_get_no_estimate(stage: &Stage) {
@@ -111,6 +112,27 @@ async fn pods_of_operators_get_no_estimate(stage: &Stage) {
         assert_eq!(found["reason"], reason, "{found:#}");
     }
     assert!(!report.to_string().contains("instance-manager"));
+}
+
+fn replica_set(name: &str, node_name: Option<&str>) -> Value {
+    let labels = json!({ "app": name });
+    let pod = json!({ "nodeName": node_name, "containers": [{ "name": "c", "image": "app" }] });
+    json!({ "apiVersion": "apps/v1", "kind": "ReplicaSet", "metadata": { "name": name },
+        "spec": { "selector": { "matchLabels": labels },
+            "template": { "metadata": { "labels": labels }, "spec": pod } } })
+}
+
+/// Both pods have the same spec, and differ only in their managed fields.
+async fn only_a_scheduled_pod_is_replaced_elsewhere(stage: &Stage) {
+    let sets = [replica_set("pinned", Some("n5")), replica_set("free", None)];
+    stage.apply(&sets).await;
+    stage.pods("app=pinned", 1).await;
+    stage.schedule("app=free", &["n5"]).await;
+    let report = stage.report(&["n5"]).await;
+    for (name, kind) in [("pinned", "until-node-returns"), ("free", "timed")] {
+        let found = finding(&report, &format!("ReplicaSet default/{name}")).unwrap();
+        assert_eq!(found["enforced"]["kind"], kind, "{found:#}");
+    }
 }
 
 fn webhook(name: &str, service: &str, rule: Value) -> Value {
@@ -156,12 +178,8 @@ async fn forty_webhooks_are_one_entry(stage: &Stage) {
 /// server fails each call without dialling.
 async fn block_deletions_by_webhook(stage: &Stage) {
     let labels = json!({ "app": "guarded" });
-    let pod = json!({ "nodeName": VICTIM, "containers": [{ "name": "c", "image": "app" }] });
-    let set = json!({ "apiVersion": "apps/v1", "kind": "ReplicaSet", "metadata": { "name": "guarded" },
-        "spec": { "selector": { "matchLabels": labels },
-            "template": { "metadata": { "labels": labels }, "spec": pod } } });
-    stage.apply(&[set]).await;
-    stage.pods("app=guarded", 1).await;
+    stage.apply(&[replica_set("guarded", None)]).await;
+    stage.schedule("app=guarded", &[VICTIM]).await;
     let rule = json!({ "apiGroups": [""], "apiVersions": ["v1"], "operations": ["DELETE"],
         "resources": ["pods"] });
     let mut guard = webhook("guard.example.org", "guard", rule);

@@ -106,7 +106,12 @@ impl Stage {
 
     /// Binds a Job's pods to these nodes, and makes them Ready.
     pub(crate) async fn run_job(&self, job: &str, nodes: &[&str]) {
-        let pods = self.pods(&format!("{JOB_LABEL}={job}"), nodes.len()).await;
+        self.schedule(&format!("{JOB_LABEL}={job}"), nodes).await;
+    }
+
+    /// Binds the pods with these labels to these nodes, and makes them Ready.
+    pub(crate) async fn schedule(&self, labels: &str, nodes: &[&str]) {
+        let pods = self.pods(labels, nodes.len()).await;
         let bindings = pods.iter().zip(nodes).map(|(pod, node)| {
             json!({ "apiVersion": "v1", "kind": "Binding", "metadata": { "name": pod.name_any() },
                 "target": { "kind": "Node", "name": node } })

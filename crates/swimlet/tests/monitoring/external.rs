@@ -4,11 +4,11 @@ use std::path::Path;
 
 use kube::api::DeleteParams;
 use serde_json::json;
+use swimlet_fake_api::{Answer, Matcher, Verb};
 use swimlet_fixtures::fencing::{create, objects};
 use swimlet_fixtures::mesh::{Mesh, name};
 use swimlet_fixtures::prometheus::{Prometheus, SOON};
 use swimlet_rig::eventually;
-use swimlet_standin::{Answer, Matcher, Verb};
 
 use crate::first_screen::{self, LEADER, TABLE, wait_shows};
 use crate::night::{set_controller_manager_flag, speed_up};
@@ -32,7 +32,7 @@ fn a_dead_node_that_nothing_marks_is_named_by_a_critical_alert() {
             set_controller_manager_flag(mesh, "--node-liveness-source=external").await;
             let selector = json!({ "matchLabels": { "kubernetes.io/hostname": name(VICTIM) } });
             let policy = json!({ "nodeSelector": selector, "mode": "Observe" });
-            create(mesh.standin(), "NodeLivenessPolicy", "new", policy).await;
+            create(mesh.fake_api(), "NodeLivenessPolicy", "new", policy).await;
         });
         let mesh = mesh.await;
         let prometheus = Prometheus::start(&mesh, &speed_up(RULES));
@@ -62,7 +62,7 @@ fn a_dead_node_that_nothing_marks_is_named_by_a_critical_alert() {
 async fn a_node_dies_and_stays_ready(mesh: &Mesh, prometheus: &Prometheus) {
     let [no_detector, unmarked] = ALERTS;
     let expect = async |state: &str, named: &[&str]| {
-        let row = format!("node-8 {state} Unreachable");
+        let row = format!("node-8 silent {state} Unreachable");
         wait_shows(prometheus, &[(TABLE, &row)]).await;
         wait_firing(prometheus, unmarked, "affected_node", named).await;
     };
@@ -73,7 +73,7 @@ async fn a_node_dies_and_stays_ready(mesh: &Mesh, prometheus: &Prometheus) {
     expect("hold", &[]).await;
 
     mesh.pause(Some("a drill")).await;
-    let policies = objects(mesh.standin(), "NodeLivenessPolicy");
+    let policies = objects(mesh.fake_api(), "NodeLivenessPolicy");
     let params = DeleteParams::default();
     policies.delete("new", &params).await.unwrap();
     wait_shows(prometheus, &[("Mode", "Paused (orange)")]).await;
@@ -83,12 +83,13 @@ async fn a_node_dies_and_stays_ready(mesh: &Mesh, prometheus: &Prometheus) {
 
     let patches = Matcher::any().user_agent("swimlet/").verb(Verb::Patch);
     let patches = patches.resource("nodes");
-    mesh.standin().answer_all(patches, Answer::internal_error());
+    mesh.fake_api()
+        .answer_all(patches, Answer::internal_error());
     mesh.pause(None).await;
     expect("unwritten", &["node-8"]).await;
     assert!(mesh.written().is_empty(), "{:?}", mesh.written());
 
-    mesh.standin().clear_answers();
+    mesh.fake_api().clear_answers();
     expect("marked", &[]).await;
 }
 

@@ -14,7 +14,7 @@ use swimlet_fixtures::fencing::{create, set_status};
 use swimlet_fixtures::leader::kubeconfig;
 use swimlet_fixtures::mesh::{AGGREGATORS, Mesh, Process, address, name};
 use swimlet_fixtures::prometheus::{Prometheus, SOON};
-use swimlet_monitoring::dashboard::{self, SWIMLET};
+use swimlet_monitoring::{SWIMLET, queries};
 use swimlet_rig::eventually;
 
 use crate::{RULES, is_in_own_network, night, rerun_in_own_network, wait_panel_has_data};
@@ -62,7 +62,7 @@ fn a_failing_fence_device_fires_each_alert_of_the_fencer() {
         prometheus.scrape_with(&mesh, &[fencer_address()]);
         prometheus.formed(NODES).await;
         fail_and_recover(&mesh, &prometheus).await;
-        for (panel, query) in dashboard::queries(&SWIMLET) {
+        for (panel, query) in queries(&SWIMLET) {
             if is_about_fencing(query.expr) {
                 wait_panel_has_data(&prometheus, panel.title, query.expr).await;
             }
@@ -101,7 +101,7 @@ async fn fail_and_recover(mesh: &Mesh, prometheus: &Prometheus) {
     prometheus.formed(NODES).await;
     // The next check would come in five minutes.
     let unchecked = json!({ "fencing": null });
-    set_status(mesh.standin(), "NodeLivenessPolicy", "db", unchecked).await;
+    set_status(mesh.fake_api(), "NodeLivenessPolicy", "db", unchecked).await;
     firing(prometheus, &[]).await;
 }
 
@@ -115,8 +115,8 @@ async fn two_nodes_are_unhealthy(mesh: &Mesh, prometheus: &Prometheus) {
         "mode": "Enforce",
         "fencing": { "unhealthyConditions": [unhealthy] },
     });
-    create(mesh.standin(), "NodeLivenessPolicy", "web", policy).await;
-    let nodes = Api::<Node>::all(mesh.standin().client().unwrap());
+    create(mesh.fake_api(), "NodeLivenessPolicy", "web", policy).await;
+    let nodes = Api::<Node>::all(mesh.fake_api().client().unwrap());
     let report = async |status: &str| {
         let condition = json!({ "type": "KernelDeadlock", "status": status });
         let patch = Patch::Strategic(json!({ "status": { "conditions": [condition] } }));
@@ -149,7 +149,7 @@ fn report(mesh: &Mesh, state: &str) {
 
 /// Starts a fencer with a policy for one node, whose device fails.
 async fn start_fencer(mesh: &Mesh) -> Process {
-    let (folder, standin) = (mesh.folder(), mesh.standin());
+    let (folder, fake_api) = (mesh.folder(), mesh.fake_api());
     let agent = folder.join("fence_test");
     fs::write(&agent, AGENT).unwrap();
     fs::set_permissions(&agent, Permissions::from_mode(0o755)).unwrap();
@@ -163,19 +163,19 @@ async fn start_fencer(mesh: &Mesh) -> Process {
             "fenceAgent": { "program": "fence_test", "targets": [target] },
         }] },
     });
-    create(standin, "NodeLivenessPolicy", "db", policy).await;
+    create(fake_api, "NodeLivenessPolicy", "db", policy).await;
     for index in 0..AGGREGATORS {
         pod(mesh, "aggregator", index, 10_273).await;
     }
     pod(mesh, "fencer", 0, fencer_address().port()).await;
 
-    let accounts = Api::<ServiceAccount>::namespaced(standin.client().unwrap(), NAMESPACE);
+    let accounts = Api::<ServiceAccount>::namespaced(fake_api.client().unwrap(), NAMESPACE);
     let request = from_value(json!({ "spec": { "audiences": ["swimlet"] } })).unwrap();
     let params = PostParams::default();
     let issued = accounts.create_token_request("swimlet-fencer", &params, &request);
     let token = issued.await.unwrap().status.unwrap().token;
     fs::write(folder.join("token"), token).unwrap();
-    kubeconfig(folder, standin);
+    kubeconfig(folder, fake_api);
     let mut command = Command::new(PROGRAM);
     command
         .args(["fencer", "--node-name=node-1", "--log-level=warn"])
@@ -188,7 +188,7 @@ async fn start_fencer(mesh: &Mesh) -> Process {
 
 /// Creates the pod by which the fencer and the commands find a process.
 pub(crate) async fn pod(mesh: &Mesh, component: &str, index: usize, port: u16) {
-    let pods = Api::<Pod>::namespaced(mesh.standin().client().unwrap(), NAMESPACE);
+    let pods = Api::<Pod>::namespaced(mesh.fake_api().client().unwrap(), NAMESPACE);
     let pod_name = format!("{component}-{index}");
     let labels =
         json!({ "app.kubernetes.io/name": "swimlet", "app.kubernetes.io/component": component });

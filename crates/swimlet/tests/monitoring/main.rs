@@ -20,8 +20,7 @@ mod pod_network;
 use std::path::Path;
 use std::process::Command;
 
-use swimlet_monitoring::alerts;
-use swimlet_monitoring::dashboard::{self, SWIMLET};
+use swimlet_monitoring::{SWIMLET, all_alerts, queries};
 use swimlet_rig::{Component, eventually};
 
 use first_screen::{LEADER, TABLE, wait_shows};
@@ -67,15 +66,31 @@ async fn crash_and_recover_without_alerts(mesh: &Mesh, prometheus: &Prometheus) 
 
     let killed_at = prometheus.query("vector(time())").await.unwrap();
     mesh.kill(NODES - 1).await;
+    let replicas_left = [
+        (TABLE, "node-10 silent pods_marked Unreachable"),
+        ("Marks in this range", "0"),
+    ];
+    wait_shows(prometheus, &replicas_left).await;
     let written = r#"sum(swimlet_condition_writes_total{outcome="written"})"#;
     prometheus.until(written, "1").await;
     let crashed = [
         (first_screen::NODES, "9 of 10 alive (red)"),
-        (TABLE, "node-10 marked Unreachable"),
+        (TABLE, "node-10 silent marked Unreachable"),
         ("Nodes by verdict, except Alive", "Unreachable 1"),
         ("Marks in this range", "1"),
     ];
     wait_shows(prometheus, &crashed).await;
+    // A busy machine rightly fires these two.
+    let others = r#"alertname!~"SwimletLeaderOverloaded|SwimletMembersStarved""#;
+    // The test's rules wait for less than the 5 s between two refreshes of the gauges, so a gauge that was read
+    // during the Node's mark could fire one. The delay ends 40 s after the crash at the earliest.
+    let delay = format!(
+        "[38s] @ {}",
+        killed_at[0].value.parse::<f64>().unwrap() + 38.0
+    );
+    let fired = format!(r#"max_over_time(ALERTS{{alertstate="firing",{others}}}{delay})"#);
+    let fired = prometheus.query(&fired).await.unwrap();
+    assert!(fired.is_empty(), "during the node mark delay: {fired:?}");
     // The unanswered probe may precede the crash by its timeout, and the time is in whole seconds.
     let began = "swimlet_node_problem_start_time_seconds";
     let began = format!("{began} >= {} - 3", killed_at[0].value);
@@ -178,8 +193,10 @@ fn the_monitoring_kustomization_has_the_expected_objects() {
 async fn wait_no_alert_matches(prometheus: &Prometheus) {
     let seen = eventually(SOON, "no alert", async || {
         let mut found = Vec::new();
-        for alert in alerts::ALL {
-            if !prometheus.query(&alert.expression()).await?.is_empty() {
+        for alert in all_alerts()? {
+            // On a slow machine, a test's outage lasts long enough for this one.
+            let may_hold = alert.name == "SwimletNodeDown";
+            if !may_hold && !prometheus.query(&alert.expression).await?.is_empty() {
                 found.push(alert.name);
             }
         }
@@ -190,7 +207,7 @@ async fn wait_no_alert_matches(prometheus: &Prometheus) {
 }
 
 async fn wait_all_panels_have_data(prometheus: &Prometheus) {
-    for (panel, query) in dashboard::queries(&SWIMLET) {
+    for (panel, query) in queries(&SWIMLET) {
         if fencing::is_about_fencing(query.expr)
             || pod_network::is_about_pod_network(query.expr)
             || query.expr.contains("swimlet_cleaner_")

@@ -10,10 +10,10 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
-use swimlet_monitoring::alerts;
+use swimlet_fake_api::{Answer, Matcher, StatusCode, Verb};
+use swimlet_monitoring::all_alerts;
 use swimlet_rig::eventually;
-use swimlet_standin::{Answer, Matcher, StatusCode, Verb};
-use swimlet_transport::ca::Authority;
+use swimlet_transport::Authority;
 
 use crate::NODES as INITIAL_NODES;
 use swimlet_fixtures::mesh::{AGGREGATORS, KUBELET_PORT, MONTH, Mesh, address, name};
@@ -32,6 +32,8 @@ const MAX_DURATION_S: u64 = 60;
 
 /// Needs 22.5 minutes of real time, so `just long-night` tests it.
 const TOO_SLOW: &str = "SwimletNodesUnreported";
+/// Needs an hour of real time, so only the rules' unit tests fire it.
+const NEEDS_AN_HOUR: &str = "SwimletPlannedNodeDown";
 /// Needs a heartbeat request, so the real cluster tests its metric.
 const NEEDS_AGENT_PODS: &str = "SwimletHeartbeatOverdue";
 
@@ -86,9 +88,15 @@ pub(crate) async fn run_incidents(mesh: Mesh, prometheus: Prometheus) {
         assert!(!written.contains(&name), "{name} was alive, and was marked");
     }
     // The pod network has a test of its own.
-    let left_out = [TOO_SLOW, NEEDS_AGENT_PODS, crate::pod_network::ALERT];
+    let left_out = [
+        TOO_SLOW,
+        NEEDS_AN_HOUR,
+        NEEDS_AGENT_PODS,
+        crate::pod_network::ALERT,
+    ];
     let seen: BTreeSet<_> = night.fired.into_iter().chain(left_out).collect();
-    let all: BTreeSet<_> = alerts::ALL.iter().map(|alert| alert.name).collect();
+    let all = all_alerts().unwrap();
+    let all: BTreeSet<_> = all.iter().map(|alert| alert.name.as_str()).collect();
     assert_eq!(seen, all, "an alert is neither fired nor excluded");
 }
 
@@ -159,34 +167,34 @@ impl Night {
     async fn etcd_is_restored(&mut self) {
         let (aggregator, stuck) = (AGGREGATORS - 1, 9);
         let nodes = Matcher::any().resource("nodes");
-        let api = Api::<Node>::all(self.mesh.standin().client().unwrap());
+        let api = Api::<Node>::all(self.mesh.fake_api().client().unwrap());
         let mut ahead = json!(api.list(&ListParams::default()).await.unwrap());
         ahead["metadata"]["resourceVersion"] = json!("900000000");
         let list = nodes.clone().verb(Verb::List).user_agent("swimlet/");
         self.mesh
-            .standin()
+            .fake_api()
             .answer_all(list, Answer::json(StatusCode::OK, &ahead));
         self.mesh.roll_aggregator(aggregator);
         let watches_ahead = async || {
-            let mut requests = self.mesh.standin().requests().into_iter();
+            let mut requests = self.mesh.fake_api().requests().into_iter();
             Ok(requests.find(|request| request.query.contains("=900000000")))
         };
         eventually(SOON, "a watch from that revision", watches_ahead)
             .await
             .unwrap();
-        self.mesh.standin().clear_answers();
+        self.mesh.fake_api().clear_answers();
 
         self.mesh.kill(stuck).await;
         self.wait_marked(stuck).await;
         let status = nodes.verb(Verb::Patch).name(name(stuck));
         self.mesh
-            .standin()
+            .fake_api()
             .answer_all(status, Answer::internal_error());
         self.mesh.revive(stuck).await;
         self.wait_fired(&["SwimletEtcdRolledBack", "SwimletMarkNotReverted"])
             .await;
 
-        self.mesh.standin().clear_answers();
+        self.mesh.fake_api().clear_answers();
         self.mesh.roll_aggregator(aggregator);
         self.wait_no_alert().await;
     }
@@ -246,6 +254,9 @@ impl Night {
             "SwimletUnknownTakenBack",
             "SwimletMeshCutOff",
             "SwimletWritesWithheld",
+            "SwimletNodeDown",
+            "SwimletPaused",
+            "SwimletPausedWithoutFallback",
             "SwimletAgentMissing",
             "SwimletAgentLeft",
             "SwimletMembersMissing",
@@ -307,19 +318,19 @@ impl Night {
     async fn the_api_server_fails(&mut self) {
         let ours = Matcher::any().user_agent("swimlet/");
         let status = ours.clone().verb(Verb::Patch).resource("nodes");
-        let standin = self.mesh.standin();
-        standin.answer_all(status, Answer::internal_error());
+        let fake_api = self.mesh.fake_api();
+        fake_api.answer_all(status, Answer::internal_error());
         let dead = [5, 6];
         for index in dead {
             self.mesh.kill(index).await;
         }
         self.wait_fired(&["SwimletWriterStalled", "SwimletWritesFailing"])
             .await;
-        let standin = self.mesh.standin();
-        standin.answer_all(ours, Answer::too_many_requests(1));
+        let fake_api = self.mesh.fake_api();
+        fake_api.answer_all(ours, Answer::too_many_requests(1));
         self.wait_fired(&["SwimletApiErrors", "SwimletNoLeader"])
             .await;
-        self.mesh.standin().clear_answers();
+        self.mesh.fake_api().clear_answers();
         for index in dead {
             self.mesh.revive(index).await;
         }
@@ -348,20 +359,20 @@ impl Night {
         self.add_pods(crowded, 4_200).await;
         self.add_pods(next, 100).await;
         let events = Matcher::any().verb(Verb::Create).resource("events");
-        let standin = self.mesh.standin();
-        standin.delay_all(events, Duration::from_secs(3_600));
+        let fake_api = self.mesh.fake_api();
+        fake_api.delay_all(events, Duration::from_secs(3_600));
         self.mesh.kill(crowded).await;
         let full = r#"swimlet_queue_dropped_total{queue="events"} > 0"#;
         self.prometheus.until_any(full).await;
         let pods = Matcher::any().verb(Verb::Patch).resource("pods");
         let pods = pods.user_agent("swimlet/");
-        let standin = self.mesh.standin();
-        standin.delay_all(pods, Duration::from_secs(1));
+        let fake_api = self.mesh.fake_api();
+        fake_api.delay_all(pods, Duration::from_secs(1));
         self.mesh.kill(next).await;
         self.wait_fired(&["SwimletQueueOverflow", "SwimletPodsPending"])
             .await;
 
-        self.mesh.standin().clear_answers();
+        self.mesh.fake_api().clear_answers();
         self.mesh.revive(crowded).await;
         self.mesh.revive(next).await;
         self.wait_no_alert().await;
@@ -369,7 +380,7 @@ impl Night {
 
     /// Adds this many Ready pods to the node.
     async fn add_pods(&self, index: usize, pods: usize) {
-        let client = self.mesh.standin().client().unwrap();
+        let client = self.mesh.fake_api().client().unwrap();
         let api = Api::<Pod>::namespaced(client, "default");
         let node = name(index);
         let ready = json!({"status": {"conditions": [{"type": "Ready", "status": "True"}]}});
@@ -416,7 +427,7 @@ impl Night {
 
     /// Waits until the Node is `Ready=Unknown`.
     async fn wait_marked(&self, index: usize) {
-        let nodes = Api::<Node>::all(self.mesh.standin().client().unwrap());
+        let nodes = Api::<Node>::all(self.mesh.fake_api().client().unwrap());
         let written = eventually(SOON, "the node to be marked", async || {
             let node: Value = serde_json::to_value(nodes.get(&name(index)).await?)?;
             let conditions = node["status"]["conditions"].as_array();
@@ -459,7 +470,7 @@ impl Night {
 
 /// Replaces the controller manager's pod by one like kubeadm's, with this flag.
 pub(crate) async fn set_controller_manager_flag(mesh: &Mesh, flag: &str) {
-    let client = mesh.standin().client().unwrap();
+    let client = mesh.fake_api().client().unwrap();
     let pods = Api::<Pod>::namespaced(client, "kube-system");
     let name = "kube-controller-manager-node-1";
     // The first call has no pod to delete.

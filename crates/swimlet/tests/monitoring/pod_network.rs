@@ -6,7 +6,7 @@ use swimlet_fixtures::leader::kubeconfig;
 use swimlet_fixtures::mesh::pod_network::pod_address;
 use swimlet_fixtures::mesh::{AGGREGATORS, Mesh, address};
 use swimlet_fixtures::prometheus::Prometheus;
-use swimlet_monitoring::dashboard::{self, SWIMLET};
+use swimlet_monitoring::{SWIMLET, queries};
 
 use crate::fencing::{pod, wait_prints};
 use crate::night::{firewall, speed_up};
@@ -35,11 +35,11 @@ fn a_node_without_a_pod_network_fires_the_alert() {
         for index in 0..AGGREGATORS {
             pod(&mesh, "aggregator", index, 10_273).await;
         }
-        kubeconfig(mesh.folder(), mesh.standin());
+        kubeconfig(mesh.folder(), mesh.fake_api());
         prometheus.formed(NODES).await;
         let reporting = r#"sum(swimlet_pod_network_pods{state="reporting"})"#;
         prometheus.until(reporting, &NODES.to_string()).await;
-        for (panel, query) in dashboard::queries(&SWIMLET) {
+        for (panel, query) in queries(&SWIMLET) {
             if is_about_pod_network(query.expr) {
                 wait_panel_has_data(&prometheus, panel.title, query.expr).await;
             }

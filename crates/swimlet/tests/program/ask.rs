@@ -13,6 +13,7 @@ mod fencing;
 mod history;
 mod network;
 mod overload;
+mod replicas;
 mod startup;
 
 use std::io::{Read, Write};
@@ -24,10 +25,10 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
+use swimlet_fake_api::{Answer, FakeApi, KubeletSpec, Matcher, Options, StatusCode, claim_subnet};
 use swimlet_fixtures::kubeconfig::write_kubeconfig;
 use swimlet_fixtures::wait::Poll;
-use swimlet_standin::{Answer, KubeletSpec, Matcher, Options, Standin, StatusCode, claim_subnet};
-use swimlet_transport::ca::Authority;
+use swimlet_transport::Authority;
 use temp_dir::TempDir;
 
 const NAMESPACE: &str = "swimlet-system";
@@ -35,7 +36,7 @@ const POLL: Poll = Poll::every_ms(300, Duration::from_secs(60));
 
 /// A cluster of one node with one aggregator, and a folder for its files.
 struct Place {
-    standin: Standin,
+    fake_api: FakeApi,
     folder: TempDir,
     aggregator: Option<Child>,
     /// A loopback address of this test alone.
@@ -46,19 +47,19 @@ impl Place {
     async fn new(test: u8) -> Self {
         let address = format!("127.{}.0.1", claim_subnet(64..=191).unwrap());
         let folder = TempDir::with_prefix(format!("ask-{test}-")).unwrap();
-        let standin = Standin::start(Options {
+        let fake_api = FakeApi::start(Options {
             namespaces: vec![NAMESPACE.to_owned()],
             ..Options::default()
         });
         let place = Self {
-            standin: standin.await.unwrap(),
+            fake_api: fake_api.await.unwrap(),
             folder,
             aggregator: None,
             address,
         };
         write_kubeconfig(
             &place.folder.child("kubeconfig"),
-            &place.standin.url().to_string(),
+            &place.fake_api.url().to_string(),
         );
         place
     }
@@ -106,7 +107,7 @@ impl Place {
 
     /// The aggregator's pod, as its kubelet would report it.
     async fn pod(&self) {
-        let pods: Api<Pod> = Api::namespaced(self.standin.client().unwrap(), NAMESPACE);
+        let pods: Api<Pod> = Api::namespaced(self.fake_api.client().unwrap(), NAMESPACE);
         let pod = json!({
             "metadata": { "name": "aggregator-1", "labels": {
                 "app.kubernetes.io/name": "swimlet", "app.kubernetes.io/component": "aggregator",
@@ -200,7 +201,7 @@ fn raw(address: &str, path: &str, header: &str) -> String {
 async fn a_person_sees_through_the_api_server_what_the_leader_holds() {
     let mut place = Place::new(1).await;
     let kubelet = place
-        .standin
+        .fake_api
         .kubelet(KubeletSpec::new("node-1"))
         .await
         .unwrap();
@@ -214,7 +215,7 @@ async fn a_person_sees_through_the_api_server_what_the_leader_holds() {
         "node-1 (pod aggregator-1)",
         "observe",
         "1 Unmonitored",
-        "heartbeat requests are off",
+        "can be asked for a heartbeat",
     ] {
         assert!(page.contains(part), "{part:?} is missing in:\n{page}");
     }
@@ -270,7 +271,7 @@ async fn a_person_sees_through_the_api_server_what_the_leader_holds() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unmonitored_node_is_down_once_kubernetes_marks_it() {
     let mut place = Place::new(4).await;
-    let kubelet = place.standin.kubelet(KubeletSpec::new("node-1"));
+    let kubelet = place.fake_api.kubelet(KubeletSpec::new("node-1"));
     let kubelet = kubelet.await.unwrap();
     place.start_aggregator().await;
     let prints = |command: &'static str, part: &'static str| {
@@ -283,14 +284,17 @@ async fn an_unmonitored_node_is_down_once_kubernetes_marks_it() {
     let unknown = Patch::Strategic(json!({ "status": { "conditions": [
         { "type": "Ready", "status": "Unknown", "reason": "NodeStatusUnknown" },
     ] } }));
-    let nodes: Api<Node> = Api::all(place.standin.client().unwrap());
+    let nodes: Api<Node> = Api::all(place.fake_api.client().unwrap());
     let params = PatchParams::default();
     nodes
         .patch_status("node-1", &params, &unknown)
         .await
         .unwrap();
     prints("status", "1 of 1 node down");
-    prints("status", "Unmonitored (NoAgentEver); down: Ready=Unknown");
+    prints(
+        "status",
+        "Unmonitored; down: marked Ready=Unknown, but not by swimlet",
+    );
     prints("doctor", "warning nodes: 1 node down: node-1");
     assert_eq!(place.json(&["status"])["down_unchecked"], json!(["node-1"]));
 
@@ -307,7 +311,7 @@ async fn a_user_who_may_not_query_the_aggregators_is_not_told_that_they_are_down
     let node = json!({ "metadata": { "name": "node-2" }, "status": { "conditions": [
         { "type": "Ready", "status": "Unknown", "reason": "NodeStatusUnknown" },
     ] } });
-    let client = place.standin.client().unwrap();
+    let client = place.fake_api.client().unwrap();
     let (params, node) = (PostParams::default(), serde_json::from_value(node).unwrap());
     let nodes: Api<Node> = Api::all(client.clone());
     nodes.create(&params, &node).await.unwrap();
@@ -315,7 +319,7 @@ async fn a_user_who_may_not_query_the_aggregators_is_not_told_that_they_are_down
     let forbid = |resource| {
         let requests = Matcher::any().resource(resource);
         place
-            .standin
+            .fake_api
             .answer_all(requests, Answer::forbidden("denied"));
     };
     let is_told = |command: &[&str]| {
@@ -349,14 +353,14 @@ async fn a_user_who_may_not_query_the_aggregators_is_not_told_that_they_are_down
 #[tokio::test(flavor = "multi_thread")]
 async fn observe_mode_fails_if_the_controller_managers_leave_detection_to_swimlet() {
     let mut place = Place::new(7).await;
-    let kubelet = place.standin.kubelet(KubeletSpec::new("node-1"));
+    let kubelet = place.fake_api.kubelet(KubeletSpec::new("node-1"));
     let _kubelet = kubelet.await.unwrap();
     let command = ["kube-controller-manager", "--node-liveness-source=external"];
     let manager = json!({
         "metadata": { "name": "manager", "labels": { "component": "kube-controller-manager" } },
         "spec": { "containers": [{ "name": "c", "image": "i", "command": command }] },
     });
-    let pods: Api<Pod> = Api::namespaced(place.standin.client().unwrap(), "kube-system");
+    let pods: Api<Pod> = Api::namespaced(place.fake_api.client().unwrap(), "kube-system");
     let manager = serde_json::from_value(manager).unwrap();
     pods.create(&PostParams::default(), &manager).await.unwrap();
     place.start_aggregator().await;
@@ -383,7 +387,7 @@ async fn a_request_is_repeated_after_the_servers_delay() {
     place.pod().await;
     let pods = Matcher::any().resource("pods").no_subresource();
     let answer = Answer::too_many_requests(1);
-    place.standin.answer_next(2, pods.clone(), answer);
+    place.fake_api.answer_next(2, pods.clone(), answer);
     let overview = place.json(&["status"]);
     assert_eq!(
         overview["aggregators"][0]["pod"], "aggregator-1",
@@ -391,7 +395,7 @@ async fn a_request_is_repeated_after_the_servers_delay() {
     );
 
     place
-        .standin
+        .fake_api
         .answer_all(pods, Answer::too_many_requests(60));
     let page = words(&place.ask(&["status"]));
     assert!(
@@ -409,7 +413,7 @@ async fn loopback_is_no_identity() {
     let address = place.address.clone();
     let token = |audience: &str| {
         let request = json!({ "spec": { "audiences": [audience], "expirationSeconds": 600 } });
-        let client = place.standin.client().unwrap();
+        let client = place.fake_api.client().unwrap();
         async move {
             let path =
                 format!("/api/v1/namespaces/{NAMESPACE}/serviceaccounts/swimlet-viewer/token");
@@ -438,7 +442,7 @@ async fn loopback_is_no_identity() {
     let no = json!({ "apiVersion": "authorization.k8s.io/v1", "kind": "SubjectAccessReview",
         "metadata": {}, "spec": {}, "status": { "allowed": false } });
     place
-        .standin
+        .fake_api
         .answer_next(1, reviews, Answer::json(StatusCode::CREATED, &no));
     let answer = raw(&address, "/v1/status", &unprivileged);
     assert!(answer.starts_with("HTTP/1.0 403"), "{answer}");

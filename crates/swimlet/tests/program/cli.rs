@@ -6,7 +6,7 @@ use std::process::{Child, ChildStderr, Command, Output, Stdio};
 use std::time::Duration;
 
 use swimlet_fixtures::kubeconfig::write_kubeconfig;
-use swimlet_transport::ca::Authority;
+use swimlet_transport::Authority;
 use temp_dir::TempDir;
 
 fn swimlet() -> Command {
@@ -295,6 +295,11 @@ fn the_demo_writes_the_killed_node_and_no_other() {
         "accusation",
         "verification",
         "verdict",
+        "replicas_not_ready",
+        "paused",
+        "paused_replica_not_ready",
+        "resumed",
+        "restored",
         "unknown",
         "pods_not_ready",
         "ready_again",
@@ -313,5 +318,9 @@ fn the_demo_writes_the_killed_node_and_no_other() {
     assert_eq!(summary["nodes"], 5);
     assert_eq!(summary["false_writes"], 0);
     assert_eq!(summary["killed"].as_array().map(Vec::len), Some(1));
-    assert_eq!(summary["unknown_ms"].as_array().map(Vec::len), Some(1));
+    assert!(summary["unknown_ms"][0].as_u64() >= Some(39_000), "{out}");
+    assert_eq!(summary["paused"]["node"], "node-04");
+    // The simulated kubelet first reports 10 s after the pause, so only the leader can be sooner.
+    let restored_after = summary["paused"]["restored_after_ms"].as_u64().unwrap();
+    assert!(restored_after < 10_000, "{out}");
 }

@@ -1,8 +1,11 @@
-//! Impersonation, OIDC refresh and proxies in the client commands, with the built binary.
+//! Kubeconfigs, logins, impersonation and proxies, with the built binary.
 
 mod impersonation;
+mod kubeconfigs;
 mod oidc;
+mod plugins;
 mod proxies;
+mod secrecy;
 mod servers;
 
 use std::path::PathBuf;

@@ -15,4 +15,5 @@ mod demo;
 mod drill;
 mod mark_pods;
 mod network_probes;
+mod pause;
 mod public_names;

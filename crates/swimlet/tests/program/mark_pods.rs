@@ -5,19 +5,19 @@ use std::process::Command;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
+use swimlet_fake_api::{Answer, FakeApi, Matcher, Options, StatusCode, Verb};
 use swimlet_fixtures::leader::kubeconfig;
-use swimlet_standin::{Answer, Matcher, Options, Standin, StatusCode, Verb};
 use temp_dir::TempDir;
 
 /// A cluster without swimlet. Each Node has one Ready pod of the same name.
-struct Cluster {
-    server: Standin,
+pub(crate) struct Cluster {
+    pub(crate) server: FakeApi,
     folder: TempDir,
 }
 
 impl Cluster {
-    async fn start(test: &str) -> Self {
-        let server = Standin::start(Options::default()).await.unwrap();
+    pub(crate) async fn start(test: &str) -> Self {
+        let server = FakeApi::start(Options::default()).await.unwrap();
         let folder = TempDir::with_prefix(test).unwrap();
         kubeconfig(folder.path(), &server);
         let cluster = Self { server, folder };
@@ -55,7 +55,7 @@ impl Cluster {
     }
 
     /// Returns the exit code and the output.
-    fn run(&self, args: &str) -> (i32, String) {
+    pub(crate) fn run(&self, args: &str) -> (i32, String) {
         let mut command = Command::new(env!("CARGO_BIN_EXE_swimlet"));
         command.env_clear().args(args.split(' '));
         let output = command

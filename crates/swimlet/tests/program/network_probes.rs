@@ -6,15 +6,11 @@ use std::future::pending;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use swimlet_netprobe::leader::{self, Leader};
-use swimlet_netprobe::probe::{self, Probe};
-use swimlet_netprobe::relay::Relay;
-use swimlet_netprobe::{Ports, identity_for};
-use swimlet_podnet::analyzer::{Input, Pod};
+use swimlet_netprobe::{Leader, LeaderSpec, Ports, Probe, ProbeSpec, Relay, identity_for};
+use swimlet_podnet::{AnalyzerInput, Pod};
+use swimlet_process::Clock;
 use swimlet_protocol::{Identity, Zone};
-use swimlet_telemetry::Clock;
-use swimlet_transport::ca::Authority;
-use swimlet_transport::{Credentials, DialError, Revocations, Transport};
+use swimlet_transport::{Authority, Credentials, DialError, Revocations, Transport};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -39,7 +35,7 @@ async fn probes_measure_each_other_and_report_directly_or_through_the_relay() {
     let identity = identity_for(&host("aggregator/a"));
     let ca = Authority::new(&identity.cluster).unwrap();
     let endpoint = SocketAddr::new(address(100), ports.quic());
-    let spec = leader::Spec {
+    let spec = LeaderSpec {
         credentials: credentials(&ca, &identity),
         identity,
         bind: vec![endpoint],
@@ -54,7 +50,7 @@ async fn probes_measure_each_other_and_report_directly_or_through_the_relay() {
     tasks.spawn(bound.run(move || async move { vec![endpoint] }));
     for index in 1..=3 {
         let identity = identity_for(&host(&format!("node/n{index}")));
-        leader.handle(Input::Pod(Pod {
+        leader.handle(AnalyzerInput::Pod(Pod {
             node: identity.name.clone(),
             key: identity.key(),
             zone: Zone::default(),
@@ -63,7 +59,7 @@ async fn probes_measure_each_other_and_report_directly_or_through_the_relay() {
         }));
         // The third has no direct route.
         let seeds = (index < 3).then(|| endpoint.to_string().parse().unwrap());
-        let spec = probe::Spec {
+        let spec = ProbeSpec {
             credentials: credentials(&ca, &identity),
             identity,
             address: address(index),

@@ -12,12 +12,13 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use swimlet_api::v1;
-use swimlet_cluster::certificates::trust::{ROTATE_ANNOTATION, ROTATION_ANNOTATION};
-use swimlet_cluster::writes::pods::WAIT_FOR_NODE_ANNOTATION;
-use swimlet_cluster::{AGENT_LABEL, HOLD_ANNOTATION, PAUSE_ANNOTATION};
-use swimlet_monitoring::alerts;
-use swimlet_telemetry::catalogue;
-use swimlet_verdict::Verdict;
+use swimlet_cluster::{
+    AGENT_LABEL, HOLD_ANNOTATION, PAUSE_ANNOTATION, ROTATE_ANNOTATION, ROTATION_ANNOTATION,
+    WAIT_FOR_NODE_ANNOTATION,
+};
+use swimlet_judge::Verdict;
+use swimlet_monitoring::all_alerts;
+use swimlet_process::catalogue;
 use temp_dir::TempDir;
 
 const LIST: &str = "tests/public-names.txt";
@@ -223,8 +224,8 @@ fn monitoring(names: &mut Names) {
             }
         }
     }
-    for alert in alerts::ALL {
-        names.add("alert", alert.name);
+    for alert in all_alerts().unwrap() {
+        names.add("alert", &alert.name);
     }
 }
 
@@ -266,7 +267,10 @@ fn api(names: &mut Names) {
         ("/v1/delays", populated::<v1::delays::Delays>()),
         (
             "/v1/delays/{name}",
-            json!(v1::delays::ProvenOff::new(String::new(), 0)),
+            json!(v1::delays::ProvenOff {
+                uid: String::new(),
+                age_ms: 0
+            }),
         ),
         ("/v1/history", populated::<v1::history::History>()),
         ("/v1/live", populated::<v1::live::Update>()),
@@ -274,6 +278,7 @@ fn api(names: &mut Names) {
         ("/v1/election", populated::<v1::election::Election>()),
         ("/v1/load", populated::<v1::load::Load>()),
         ("/v1/reverts", populated::<v1::reverts::Reverts>()),
+        ("/v1/workloads", populated::<v1::workloads::Workloads>()),
         ("/v1/endpoints", populated::<v1::endpoints::Endpoints>()),
         (
             "/v1/connections",
@@ -283,7 +288,7 @@ fn api(names: &mut Names) {
     for (route, response) in &responses {
         fields(names, "v1-field", &format!("{route} "), response);
     }
-    let router = code("crates/aggregator/src/http.rs");
+    let router = code("crates/detection/aggregator/src/http.rs");
     for route in between(&router, ".route(\"", '"') {
         let known = responses.iter().any(|(known, _)| *known == route);
         assert!(known, "add the response type of {route} to this test");
@@ -333,8 +338,8 @@ fn kubernetes(names: &mut Names) {
         names.add("condition-reason", reason);
     }
     // Event reasons have no table: they are literals where the Events are built.
-    let events = code("crates/cluster/src/writes/events.rs")
-        + &code("crates/cluster/src/writes/events/notices.rs");
+    let events = code("crates/detection/cluster/src/writes/events.rs")
+        + &code("crates/detection/cluster/src/writes/events/notices.rs");
     for start in ["reason:\"", "warning(\"", "normal(\""] {
         for reason in between(&events, start, '"') {
             names.add("event-reason", reason);

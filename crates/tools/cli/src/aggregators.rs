@@ -18,10 +18,8 @@ use k8s_openapi::api::core::v1::{Pod, ServiceAccount};
 use kube::api::{Api, ListParams, PostParams};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use swimlet_cluster::connection::access::Access;
-use swimlet_cluster::writes::pods::PodSelectors;
-use swimlet_cluster::{Fault, pause_annotation};
-use swimlet_process::settings::NodeMarkDelay;
+use swimlet_cluster::{Access, Fault, PodSelectors, pause_annotation};
+use swimlet_process::NodeMarkDelay;
 
 pub(crate) use self::error::{ErrorKind, QueryError};
 use super::cluster::Cluster;

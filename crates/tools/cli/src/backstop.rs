@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use swimlet_api::v1;
+use swimlet_api::v1::account::Account;
 pub(crate) use swimlet_api::v1::backstop::Backstop;
-use swimlet_cluster::watches::regime::{Controller, Source};
-use swimlet_verdict::{Regime, Rule};
+use swimlet_cluster::{Controller, LivenessSource};
+use swimlet_judge::Regime;
 
-use crate::down::is_down;
 use crate::text::span;
 
 /// Longer than any wait of the judge for a node that is down.
@@ -28,7 +28,7 @@ pub(crate) fn with_flags(status: Option<&v1::Status>, flags: Controller, mixed: 
     let mut report = status
         .map(|status| status.regime.clone())
         .unwrap_or_default();
-    if flags.source == Some(Source::External) {
+    if flags.source == Some(LivenessSource::External) {
         report.regime = Some(Regime::External.as_str().to_owned());
     }
     let grace_s = flags.grace.as_ref().map(Duration::as_secs_f64);
@@ -38,7 +38,9 @@ pub(crate) fn with_flags(status: Option<&v1::Status>, flags: Controller, mixed: 
 
 /// Whether only some of these controller managers leave detection to swimlet.
 pub(crate) fn are_mixed(managers: &[Pod]) -> bool {
-    let is_external = |pods: &[Pod]| Controller::of(pods).source == Some(Source::External);
+    let is_external = |pods: &[Pod]| {
+        swimlet_cluster::controller_of(pods).source == Some(LivenessSource::External)
+    };
     !is_external(managers) && managers.chunks(1).any(is_external)
 }
 
@@ -56,15 +58,14 @@ pub(crate) fn describe(backstop: Backstop) -> String {
 }
 
 /// Whether a node that is down and not marked has been so for longer than any wait or delay explains.
-/// Its verdict shows a hold only once a mark is due, so a caller that knows of one says so.
+/// Its account shows a hold only once a mark is due, so a caller that knows of one says so.
 pub(crate) fn stays_unmarked(node: &v1::Standing, has_hold: bool) -> bool {
-    // A silent host keeps its earlier verdict, whose age says nothing.
-    let silent_ms = node.heard_ms_ago.filter(|_| !is_down(&node.verdict, false));
-    let failed_for = Duration::from_millis(silent_ms.unwrap_or(node.since_ms));
-    let limit = if has_hold || node.rule == Rule::Hold.as_str() {
-        HOLD_TOLERATED_FOR
-    } else {
-        MARKED_WITHIN
-    };
-    node.node_mark_in_ms.is_none() && failed_for >= limit
+    node.account.as_ref().is_some_and(|account| {
+        let limit = if has_hold || account.awaits == Account::HOLD {
+            HOLD_TOLERATED_FOR
+        } else {
+            MARKED_WITHIN
+        };
+        account.awaits != Account::DELAY && account.for_ms.map(Duration::from_millis) >= Some(limit)
+    })
 }

@@ -9,12 +9,12 @@ use std::time::Duration;
 use axum::http::{HeaderMap, Request, header};
 use jiff::Timestamp;
 use kube::client::Body;
-use kube::config::{AuthInfo, KubeconfigError};
+use kube::config::AuthInfo;
 use kube::{Client, Config};
 use serde::de::DeserializeOwned;
-use swimlet_cluster::Fault;
-use swimlet_cluster::connection::access::{self, Access};
-use swimlet_cluster::connection::kubeconfig;
+use swimlet_cluster::{
+    Access, Audience, Fault, KubeconfigError, Login, PluginError, load_kubeconfig, missing_access,
+};
 use tokio::time::timeout;
 
 use super::oidc::Session;
@@ -47,6 +47,9 @@ pub(super) enum ConnectError {
          docs/operate/plugin.md#kubeconfigs"
     )]
     Unusable(String),
+    /// The kubeconfig's credential plugin failed, as it would for kubectl.
+    #[error(transparent)]
+    Plugin(#[from] PluginError),
     /// The connection failed or timed out.
     #[error("the API server at {server} is not responding: {why}")]
     Unreachable {
@@ -138,7 +141,9 @@ impl Cluster {
         impersonate(&mut kube.auth_info, config)?;
         let server = kube.cluster_url.to_string();
         let impersonates = kube.auth_info.impersonate.is_some();
-        let mut client = tls::client(kube)
+        let login = Login::new(kube, Audience::User).await?;
+        let mut client = login
+            .client(tls::client)
             .map_err(|error| ConnectError::explain_or(error.to_string(), ConnectError::Unusable))?;
         if let Some(session) = session {
             let authenticated = session.authenticate(client).await;
@@ -224,7 +229,11 @@ impl Cluster {
         let mut request = get(path, extra_header)?;
         request.extensions_mut().insert(retry::TimeLimit(limit));
         let exchange = async {
-            let response = self.client.send(request).await?;
+            let response = self
+                .client
+                .send(request)
+                .await
+                .map_err(swimlet_cluster::fault_of)?;
             Response::read(response.map(axum::body::Body::new)).await
         };
         timeout(limit, exchange)
@@ -238,7 +247,7 @@ impl Cluster {
         call: impl Future<Output = kube::Result<T>>,
     ) -> Result<T, Fault> {
         match timeout(API_TIMEOUT, call).await {
-            Ok(response) => response.map_err(Fault::from),
+            Ok(response) => response.map_err(swimlet_cluster::fault_of),
             Err(_) => Err(Fault::Timeout(API_TIMEOUT)),
         }
     }
@@ -246,7 +255,7 @@ impl Cluster {
     /// Returns those of the permissions that the user lacks, in RBAC terms. Empty if the access
     /// review fails.
     pub(super) async fn missing_permissions(&self, needed: Vec<Access>) -> Vec<String> {
-        let missing = timeout(API_TIMEOUT, access::missing(&self.client, needed)).await;
+        let missing = timeout(API_TIMEOUT, missing_access(&self.client, needed)).await;
         let missing = missing.ok().and_then(Result::ok).unwrap_or_default();
         missing.iter().map(ToString::to_string).collect()
     }
@@ -341,7 +350,7 @@ fn impersonate(auth: &mut AuthInfo, config: &ClientConfig) -> Result<(), Connect
 
 /// Loads the kubeconfig as kubectl does. In a pod without one, uses the pod's ServiceAccount.
 async fn kube_config(config: &ClientConfig) -> Result<(Config, Option<Session>), ConnectError> {
-    let read = kubeconfig::load(config.kubeconfig.as_deref(), config.context.clone()).await;
+    let read = load_kubeconfig(config.kubeconfig.as_deref(), config.context.clone()).await;
     let read = read.map(|mut loaded| {
         let session = Session::take(&mut loaded);
         (loaded.config, session)
@@ -352,9 +361,7 @@ async fn kube_config(config: &ClientConfig) -> Result<(Config, Option<Session>),
         // another cluster.
         let is_missing = matches!(
             error,
-            KubeconfigError::CurrentContextNotSet
-                | KubeconfigError::FindPath
-                | KubeconfigError::ReadConfig(..)
+            KubeconfigError::NoCurrentContext | KubeconfigError::NoHome | KubeconfigError::Read(..)
         );
         if !is_named
             && is_missing
@@ -362,9 +369,8 @@ async fn kube_config(config: &ClientConfig) -> Result<(Config, Option<Session>),
         {
             return Ok((in_cluster, None));
         }
-        let is_absent = is_missing || matches!(error, KubeconfigError::LoadContext(_));
-        // Include the causes, which name the file or variable.
-        let why = format!("{:#}", anyhow::Error::from(error));
+        let is_absent = is_missing || matches!(error, KubeconfigError::NoContext(_));
+        let why = error.to_string();
         Err(if is_absent {
             ConnectError::Config(why)
         } else {

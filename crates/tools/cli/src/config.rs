@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use swimlet_protocol::NodeName;
 
-use swimlet_process::settings::{Errors, Layers};
+use swimlet_process::{Layers, SettingErrors};
 
 /// The cluster to query and the output format.
 #[derive(Clone, Debug)]
@@ -39,7 +39,7 @@ pub(crate) struct OutputError;
 
 impl ClientConfig {
     /// Parses every setting, or returns all errors.
-    pub fn parse(layers: &Layers, mut errors: Errors) -> Result<Self, Errors> {
+    pub fn parse(layers: &Layers, mut errors: SettingErrors) -> Result<Self, SettingErrors> {
         let kubeconfig = layers.optional("kubeconfig", &mut errors);
         let context = layers.optional("context", &mut errors);
         let as_user = layers.optional("as", &mut errors);

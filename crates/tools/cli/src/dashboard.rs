@@ -25,9 +25,9 @@ use super::cluster::Cluster;
 use crate::config::Output;
 use browser::RedirectFile;
 use server::UrlSecret;
-use swimlet_process::settings::{For, arguments};
-use swimlet_process::supervisor::Shutdown;
-use swimlet_process::terminal::{out, say, switch};
+use swimlet_process::{
+    SettingsFor, Shutdown, print_text, say, serve_http, setting_arguments, switch_flag,
+};
 use upstream::Upstream;
 
 /// The command's own arguments.
@@ -39,7 +39,7 @@ pub(crate) struct Options {
 
 pub(super) fn command() -> Command {
     Command::new("dashboard")
-        .about("Open a live status page with all nodes by zone and verdict, and recent decisions")
+        .about("Open a live status page with all nodes by zone and verdict, and current incidents")
         .after_help(
             "The page is served only on this machine's loopback interface, until the command \
              exits. Its URL contains a secret: any local user who has the URL can view the page \
@@ -54,8 +54,11 @@ pub(super) fn command() -> Command {
                 .default_value("0")
                 .help("TCP port for the page on 127.0.0.1; 0 picks a free port"),
         )
-        .arg(switch("no-open", "Print the URL without opening a browser"))
-        .args(arguments(For::Client))
+        .arg(switch_flag(
+            "no-open",
+            "Print the URL without opening a browser",
+        ))
+        .args(setting_arguments(SettingsFor::Client))
 }
 
 impl Options {
@@ -87,16 +90,14 @@ pub(super) async fn run(cluster: Cluster, options: Options, output: Output) -> a
         shutdown.signalled().await;
     };
     tokio::select! {
-        served = swimlet_telemetry::admin::serve(listener, server::router(upstream.clone(), secret), std::future::pending()) => {
-            served.context("the status page server stopped")
-        }
+        never = serve_http(listener, server::router(upstream.clone(), secret)) => match never {},
         () = upstream.follow() => Ok(()),
         () = stop => Ok(()),
     }
 }
 
 fn print_url(url: &str, output: Output) {
-    out(&match output {
+    print_text(&match output {
         Output::Json => format!("{}\n", json!({ "url": url })),
         Output::Text => format!(
             "Serving the status page until you press Ctrl-C:\n\n  {url}\n\nAny local user who has \

@@ -15,6 +15,7 @@ mod endpoints;
 mod events;
 mod facts;
 mod fencing;
+mod helm;
 mod installer;
 mod kueue;
 mod node_leases;
@@ -63,18 +64,27 @@ struct Check {
 struct Findings {
     health: Health,
     checks: Vec<Check>,
+    /// Why swimlet cannot take the place of node Leases. scripts/kubeadm-leases reads it.
+    unmet_lease_requirements: Vec<&'static str>,
 }
 
 /// Runs the checks and prints them. Exits with 0 if all pass, 1 if one warns or cannot run, and 2
 /// if one fails.
 pub(super) async fn run(config: &ClientConfig) -> ExitCode {
-    let checks = match Cluster::connect(config).await {
-        Ok(cluster) => checks::all(&Facts::gather(&cluster).await),
-        Err(error) => vec![Check::failed("API server", error.to_string())],
+    let (checks, unmet_lease_requirements) = match Cluster::connect(config).await {
+        Ok(cluster) => {
+            let facts = Facts::gather(&cluster).await;
+            (checks::all(&facts), checks::unmet_requirements(&facts))
+        }
+        Err(error) => (
+            vec![Check::failed("API server", error.to_string())],
+            vec![checks::NO_AGGREGATOR],
+        ),
     };
     let findings = Findings {
         health: worst(&checks),
         checks,
+        unmet_lease_requirements,
     };
     super::print(config.output, &config.namespace, &findings, || {
         page(&findings)

@@ -1,17 +1,30 @@
-//! Which nodes count as down. The status page has the same rule in `cluster.js`.
+//! Which nodes are down, by the leader's accounts.
 
 use std::collections::BTreeSet;
 
 use swimlet_api::v1::Standing;
-use swimlet_api::v1::live::{Cell, FailedMark, Update};
-use swimlet_verdict::Verdict;
-use swimlet_verdict::constants::HEARD_WITHIN;
+use swimlet_api::v1::account::{Account, Health, Marked};
+use swimlet_api::v1::live::{FailedMark, Update};
+use swimlet_judge::{HEARD_WITHIN, Verdict};
 
-/// Whether a node is down by its verdict, marked or not, or because its Ready condition is Unknown.
-/// Kubernetes treats such a node as down whatever its peers see.
-pub(super) fn is_down(verdict: &str, is_unknown: bool) -> bool {
-    let marked = Verdict::WRITTEN.iter().any(|down| down.as_str() == verdict);
-    marked || verdict == Verdict::Withheld.as_str() || is_unknown
+use crate::text::age;
+
+pub(super) fn is_down(node: &Standing) -> bool {
+    (node.account.as_ref()).is_some_and(|account| account.health == Health::Down)
+}
+
+/// Says since when a node has failed and why, what has been done, and what comes next.
+pub(super) fn describe(account: &Account) -> String {
+    let health = if account.health == Health::Down {
+        "down"
+    } else {
+        "suspect"
+    };
+    let since = account.for_ms.map(|ms| format!(" for {}", age(ms)));
+    let cause = (!account.cause.is_empty()).then(|| format!(" ({})", account.describe_cause()));
+    let left = account.awaits_ms.map(|ms| format!(" ({} left)", age(ms)));
+    let [since, cause, left] = [since, cause, left].map(Option::unwrap_or_default);
+    format!("{health}{since}{cause}: {}{left}", account.summary)
 }
 
 /// Whether the verdict says nothing about the node's health.
@@ -30,7 +43,6 @@ pub(super) fn is_cut_off(node: &Standing) -> bool {
 /// The nodes that are down, by one aggregator's view at one moment.
 #[derive(Debug, Default)]
 pub(super) struct Down {
-    /// The nodes for which [`is_down`] is true, and the hosts that witnesses find silent.
     pub(super) all: BTreeSet<String>,
     /// Those of them that are not `Ready=Unknown`.
     pub(super) unmarked: BTreeSet<String>,
@@ -38,21 +50,21 @@ pub(super) struct Down {
     pub(super) failed_mark: Option<FailedMark>,
 }
 
-impl From<Update> for Down {
-    fn from(update: Update) -> Self {
-        let live = update.live;
-        let text_at = |index: usize| live.words.get(index).map_or("", String::as_str);
-        let silent = BTreeSet::from_iter(update.silent);
+impl TryFrom<Update> for Down {
+    type Error = String;
+
+    fn try_from(update: Update) -> Result<Self, String> {
+        let why = "the leader has just been elected, or is older than this command";
         let mut down = Self::default();
-        for Cell(name, _, verdict, _, ready, ..) in &live.nodes {
-            let is_unknown = text_at(*ready) == "Unknown";
-            if is_down(text_at(*verdict), is_unknown) || silent.contains(name) {
+        for (name, account) in update.accounts.ok_or(why)? {
+            if account.health == Health::Down {
                 down.all.insert(name.clone());
-                down.unmarked.extend((!is_unknown).then(|| name.clone()));
+                down.unmarked
+                    .extend((account.marked != Marked::Node).then_some(name));
             }
         }
         let mut failed_marks = update.failed_marks.into_iter();
         down.failed_mark = failed_marks.find(|failed| down.unmarked.contains(&failed.node));
-        down
+        Ok(down)
     }
 }

@@ -19,8 +19,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow};
 use clap::{Arg, ArgMatches, Command, value_parser};
 use serde_json::json;
-use swimlet_process::os::Signals;
-use swimlet_process::settings::{For, arguments};
+use swimlet_process::{SettingsFor, Signals, setting_arguments};
 use swimlet_protocol::NodeName;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -30,7 +29,7 @@ use crate::impact;
 use crate::text::{Page, Tone, sanitize};
 use plan::Plan;
 use poll::Poller;
-use timeline::{Ending, Entry, Timeline};
+use timeline::{Ending, Entry, Stage, Timeline};
 use workload::Workload;
 
 /// The time for the pods to start and to reach each other. Their nodes already have the image.
@@ -46,13 +45,14 @@ pub fn commands() -> [Command; 2] {
         .about("Measure how long a Service's clients fail when you cut a node's power")
         .after_help(
             "Runs up to six unprivileged pods and a Service in swimlet's namespace, and removes \
-             them afterwards. It never stops a node itself. Exits with 0 if it measured until new \
-             requests recovered, otherwise with 1.",
+             them afterwards. The pods count as replicas. It never stops a node itself. Exits with \
+             0 if it measured until new requests recovered and the Node was marked, with a working \
+             control plane, otherwise with 1.",
         )
         .arg((node.value_parser(value_parser!(NodeName))).help("The Node whose power you will cut"))
         .arg((limit.default_value("600")).help("How long to wait for the cut and the recovery"))
         .arg(impact::assumptions_flag())
-        .args(arguments(For::Client));
+        .args(setting_arguments(SettingsFor::Client));
     [drill, pod::command()]
 }
 
@@ -117,9 +117,10 @@ async fn drill(cluster: &Cluster, options: &Options, output: Output) -> Result<E
         page.paragraph("Removed the drill's pods and Service.");
     }
     show(page);
-    let (ending, _) = measured?;
+    let (ending, timeline) = measured?;
+    let is_valid = timeline.iter().all(|entry| entry.stage != Stage::Unwatched);
     Ok(crate::exit_code(
-        ending == Ending::Complete && removed.is_ok(),
+        ending == Ending::Complete && is_valid && removed.is_ok(),
     ))
 }
 
@@ -139,7 +140,8 @@ async fn measure(
     let never_ran = Vec::from_iter(workload.left_out.keys().copied());
     list_left_out(&mut page, workload, &[]);
     page.paragraph(&format!(
-        "Cut the power of {} now, and leave it off until the drill ends. Ctrl-C cancels.",
+        "Cut the power of {} now, and leave it off until the drill ends, which usually takes about \
+         a minute. Ctrl-C cancels.",
         options.node
     ));
     page.heading("Timeline");

@@ -1,6 +1,26 @@
-//! Whether the `mode` setting and the policies together enforce or observe the whole cluster.
+//! What the aggregators' settings and the policies together mean for the whole cluster.
+
+use std::time::Duration;
 
 use swimlet_api::v1;
+
+use crate::aggregators::node_mark_delay;
+
+/// The shortest node mark delay, of the setting and of the policies that select a node.
+pub(super) fn shortest_delay(status: &v1::Status) -> Duration {
+    let (_, setting) = node_mark_delay(status).unwrap_or_default();
+    let delays = policy_delays(status).map(|(_, delay)| delay);
+    delays.fold(setting, Duration::min)
+}
+
+/// The name and the node mark delay of each policy that sets one and selects a node.
+pub(super) fn policy_delays(status: &v1::Status) -> impl Iterator<Item = (&str, Duration)> {
+    let policies = status.policies.iter().filter(|policy| policy.nodes > 0);
+    policies.filter_map(|policy| {
+        let delay = Duration::from_secs(policy.node_mark_delay_s?);
+        Some((policy.name.as_str(), delay))
+    })
+}
 
 /// Whether no node is left in observe mode, by the setting or by a policy.
 pub(super) fn all_are_enforced(status: &v1::Status) -> bool {

@@ -7,17 +7,15 @@ use k8s_openapi::api::core::v1::{Event, Node};
 use kube::ResourceExt;
 use kube::api::{Api, ListParams};
 use serde::Serialize;
-use swimlet_cluster::connection::access::Access;
-use swimlet_cluster::watches::regime::IN_TREE_REASON;
-use swimlet_cluster::{Fault, Hold};
+use swimlet_cluster::{Access, Fault, Hold};
+use swimlet_judge::{IN_TREE_REASON, Verdict};
 use swimlet_protocol::NodeName;
-use swimlet_verdict::Verdict;
 
 use super::aggregators::Discovery;
 use super::backstop;
 use super::cluster::Cluster;
 use super::connections::NodeConnections;
-use super::down::is_down;
+use super::down::{describe, is_down};
 use super::fencing::{self, NodeFencing};
 use super::network::node::NodeNetwork;
 use super::requests::{self, is_suspect};
@@ -46,6 +44,9 @@ struct Explanation {
     fencing: NodeFencing,
     /// Events about it, oldest first.
     events: Vec<EventInfo>,
+    /// Whether the user may not list them. The role `swimlet-cli` does not allow it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    events_forbidden: bool,
     /// Absent unless pod-network monitoring is on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pod_network: Option<NodeNetwork>,
@@ -146,6 +147,7 @@ async fn gather(cluster: &Cluster, name: &str) -> Explanation {
     }
     match events {
         Ok(events) => explanation.events = recent_events(events.items, cluster),
+        Err(Fault::Forbidden { .. }) => explanation.events_forbidden = true,
         Err(fault) => record_error("the Node's Events cannot be listed", fault),
     }
     if forbidden {
@@ -169,18 +171,14 @@ async fn mark_error(cluster: &Cluster, discovery: &Discovery, node: &str) -> Opt
 
 /// Returns the permissions that `explain` needs besides those for querying the aggregators.
 fn required_access() -> Vec<Access> {
-    let access = |verb, resource, namespace: Option<&str>| Access {
-        verb,
+    vec![Access {
+        verb: "get",
         group: "",
-        resource,
+        resource: "nodes",
         subresource: "",
-        namespace: namespace.map(str::to_owned),
+        namespace: None,
         name: None,
-    };
-    vec![
-        access("get", "nodes", None),
-        access("list", "events", Some("default")),
-    ]
+    }]
 }
 
 fn node_info(node: &Node, cluster: &Cluster) -> NodeInfo {
@@ -347,12 +345,12 @@ fn show_verdict(page: &mut Page, report: &v1::NodeReport) {
         page.row("Rule", &standing.rule, Tone::Plain);
     }
     page.row("Because", &report.because, Tone::Plain);
-    if let Some(remaining_ms) = standing.node_mark_in_ms {
-        let text = format!(
-            "pods only; the Node follows in {} unless it recovers",
-            age(remaining_ms)
-        );
-        page.row("Mark", &text, Tone::Warning);
+    if let Some(account) = standing
+        .account
+        .as_ref()
+        .filter(|it| !it.summary.is_empty())
+    {
+        page.row("State", &describe(account), Tone::Warning);
     }
     let observes = report.mode == "observe";
     if observes {
@@ -456,7 +454,7 @@ fn show_evidence(page: &mut Page, report: &v1::NodeReport) {
 /// Names the number of required hosts only until it is reached. A round counts with fewer if some hosts
 /// have no path to the node, and a node that is down is verified less often.
 fn required_hosts(checks: &v1::Found, standing: &v1::Standing) -> String {
-    if checks.rounds == 0 && !is_down(&standing.verdict, false) {
+    if checks.rounds == 0 && !is_down(standing) {
         format!(" ({} required)", checks.need)
     } else {
         String::new()
@@ -515,7 +513,12 @@ fn show_decisions_and_events(page: &mut Page, explanation: &Explanation) {
             );
         }
     }
-    if !explanation.events.is_empty() {
+    if explanation.events_forbidden {
+        page.paragraph(
+            "The Node's Events are not shown, because they need your own permission to list events \
+             in the namespace default.",
+        );
+    } else if !explanation.events.is_empty() {
         page.heading("Events");
         for event in &explanation.events {
             let ago = event
@@ -566,13 +569,13 @@ mod tests {
 
     #[test]
     fn hosts_are_required_only_until_they_have_confirmed_the_failure() {
-        for (verdict, rounds, expected) in [
-            ("Alive", 0, "2 hosts (3 required) in 0"),
-            ("Alive", 1, "2 hosts in 1"),
-            ("Unreachable", 0, "2 hosts in 0"),
+        for (health, rounds, expected) in [
+            ("suspect", 0, "2 hosts (3 required) in 0"),
+            ("suspect", 1, "2 hosts in 1"),
+            ("down", 0, "2 hosts in 0"),
         ] {
             let report = json!({
-                "standing": {"verdict": verdict, "suspected": true},
+                "standing": {"account": {"health": health}, "suspected": true},
                 "found": {"witnesses": 2, "need": 3, "rounds": rounds},
             });
             let text = page_of(serde_json::from_value(report).unwrap()).plain();
@@ -607,14 +610,16 @@ mod tests {
 
     #[test]
     fn a_delayed_node_mark_is_shown() {
-        let text = page_text(&json!({"verdict": "Unreachable", "node_mark_in_ms": 3_000}));
+        let account = json!({
+            "health": "down", "for_ms": 37_000, "summary": "only its replicas are marked", "awaits_ms": 3_000,
+        });
+        let text = page_text(&json!({"verdict": "Unreachable", "account": account}));
         assert!(
-            text.contains("Mark pods only; the Node follows in 3.0 s"),
+            text.contains("State down for 37 s: only its replicas are marked (3.0 s left)"),
             "{text}"
         );
     }
 
-    /// Also covers an older aggregator that has no heartbeat requests.
     #[test]
     fn a_node_with_an_open_case_is_suspect_and_shows_its_request() {
         let mut standing = json!({"verdict": "Alive", "suspected": true});

@@ -12,8 +12,7 @@ use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
 use swimlet_cluster::Fault;
 use swimlet_policy::{NodeFence, NodeFenceStatus, Phase};
-use swimlet_process::settings::{For, arguments};
-use swimlet_process::terminal::{say, switch};
+use swimlet_process::{SettingsFor, say, setting_arguments, switch_flag};
 use swimlet_protocol::NodeName;
 
 use super::cluster::Cluster;
@@ -55,8 +54,8 @@ pub(super) fn fence_command() -> Command {
              a minute, otherwise with 1."
         ))
         .arg(node_argument())
-        .arg(switch("yes", "Confirm that the machine is off without a prompt"))
-        .args(arguments(For::Client))
+        .arg(switch_flag("yes", "Confirm that the machine is off without a prompt"))
+        .args(setting_arguments(SettingsFor::Client))
 }
 
 pub(super) fn unfence_command() -> Command {
@@ -67,7 +66,7 @@ pub(super) fn unfence_command() -> Command {
              the fence ends within a minute, otherwise with 1."
         ))
         .arg(node_argument())
-        .args(arguments(For::Client))
+        .args(setting_arguments(SettingsFor::Client))
 }
 
 impl Options {

@@ -5,27 +5,28 @@ pub(super) mod advice;
 use std::process::ExitCode;
 
 use clap::{Arg, ArgMatches, Command};
-use jiff::{Span, SpanRelativeTo, Timestamp};
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Api;
 use serde::Serialize;
 use swimlet_api::v1;
 use swimlet_api::v1::history::{CONFIG_MAP, History, Incident, Outcome, Totals};
-use swimlet_process::settings::{For, arguments};
+use swimlet_process::{SettingsFor, setting_arguments};
 
 use crate::aggregators::Discovery;
 use crate::cluster::Cluster;
 use crate::config::Output;
-use crate::text::{Page, Tone, age, count, sanitize};
+use crate::text::{Page, Tone, age, count, parse_duration, sanitize};
 use advice::{Advice, totals_since};
 
-const COLUMNS: [&str; 6] = [
+const COLUMNS: [&str; 7] = [
     "BEGAN (UTC)",
     "NODE",
     "SWIMLET",
     "KUBERNETES",
     "AWAY",
     "OUTCOME",
+    "CAUSE",
 ];
 /// A mark this early was the first evidence of its outage, which began at an unknown time before it.
 const UNTIMED_MS: u64 = 100;
@@ -60,23 +61,15 @@ pub fn command() -> Command {
         .after_help("Exits with 0 if the record could be read, otherwise with 1.")
         .arg(node.help("Show only this Node"))
         .arg(since.help("Show only what began within this time, such as 90m or 7d"))
-        .args(arguments(For::Client))
-}
-
-fn parse_duration(text: &str) -> Result<u64, &'static str> {
-    let days = SpanRelativeTo::days_are_24_hours();
-    let duration = text.parse::<Span>().and_then(|span| span.to_duration(days));
-    let ms = duration
-        .ok()
-        .and_then(|span| span.as_millis().try_into().ok());
-    ms.ok_or("expected a duration, such as 90m, 12h or 7d")
+        .args(setting_arguments(SettingsFor::Client))
 }
 
 impl Filter {
     pub(super) fn parse(flags: &ArgMatches) -> Self {
         Self {
             node: flags.get_one("node").cloned(),
-            last_ms: flags.get_one("since").copied(),
+            last_ms: (flags.get_one::<SignedDuration>("since"))
+                .map(|since| since.as_millis().try_into().unwrap_or(u64::MAX)),
         }
     }
 }
@@ -172,7 +165,7 @@ impl Overview {
     }
 
     /// The cells of each incident, oldest first.
-    pub(super) fn rows(&self) -> Vec<[String; 6]> {
+    pub(super) fn rows(&self) -> Vec<[String; 7]> {
         self.incidents.iter().map(row).collect()
     }
 
@@ -195,7 +188,7 @@ impl Overview {
             };
             lines.push((
                 "Gained",
-                format!("{seconds} s over Kubernetes on {failures} ({basis})"),
+                format!("{seconds} s for replicas over Kubernetes, on {failures} ({basis})"),
             ));
         }
         lines.extend(self.warnings.iter().map(|text| ("Note", text.clone())));
@@ -216,7 +209,7 @@ impl Overview {
     }
 }
 
-fn row(incident: &Incident) -> [String; 6] {
+fn row(incident: &Incident) -> [String; 7] {
     let would = if incident.enforced { "" } else { "would: " };
     let marks = [incident.marked_ms, incident.kubernetes_ms];
     let is_untimed = marks.iter().flatten().any(|ms| *ms < UNTIMED_MS);
@@ -225,11 +218,25 @@ fn row(incident: &Incident) -> [String; 6] {
         0..UNTIMED_MS => "marked".to_owned(),
         _ => age(ms),
     };
-    let swimlet = match (incident.marked_ms, incident.node_marked_ms) {
-        (None, _) => "-".to_owned(),
-        (Some(pods), None) => format!("{would}{}, pods only", mark(pods)),
-        (Some(pods), Some(node)) if pods == node => format!("{would}{}", mark(pods)),
-        (Some(pods), Some(node)) => format!("{would}{}, Node {}", mark(pods), mark(node)),
+    let is_delayed = incident.marked_ms != incident.node_marked_ms;
+    let first = match incident.pods_left_ms {
+        // The node had no replica, or an earlier release did not record their patch.
+        None if incident.enforced => ("decided", incident.marked_ms),
+        Some(left) if incident.node_marked_ms.is_some_and(|node| node < left) => {
+            ("decided", incident.marked_ms)
+        }
+        left => ("replicas", left.or(incident.marked_ms)),
+    };
+    let steps = [
+        (first.0, first.1.filter(|_| is_delayed)),
+        ("restored", incident.pods_restored_ms),
+        ("Node", incident.node_marked_ms),
+    ];
+    let steps = steps.map(|(step, ms)| Some(format!("{step} {}", mark(ms?))));
+    let swimlet = match Vec::from_iter(steps.into_iter().flatten()).join(", ") {
+        steps if !steps.is_empty() => format!("{would}{steps}"),
+        _ if incident.verdict.is_empty() => "-".to_owned(),
+        _ => format!("suppressed ({})", incident.rule),
     };
     let outcome = match incident.outcome {
         Outcome::Live => "live node",
@@ -247,6 +254,7 @@ fn row(incident: &Incident) -> [String; 6] {
         incident.kubernetes_ms.map_or("-".to_owned(), mark),
         away.unwrap_or_else(|| no_end.to_owned()),
         outcome.to_owned(),
+        incident.describe_cause().to_owned(),
     ]
 }
 

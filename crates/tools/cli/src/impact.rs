@@ -4,6 +4,7 @@
 //! [`findings`] says what a failure takes down, [`forecast`] when each part is back, and [`report`]
 //! groups and ranks the result for [`page`].
 
+mod dns;
 mod findings;
 mod forecast;
 mod job;
@@ -22,7 +23,7 @@ use std::process::ExitCode;
 
 use anyhow::{Result, ensure};
 use clap::{Arg, ArgAction, ArgMatches, Command};
-use swimlet_process::settings::{For, arguments};
+use swimlet_process::{SettingsFor, setting_arguments};
 
 use crate::cluster::Cluster;
 use crate::config::Output;
@@ -54,7 +55,7 @@ pub fn command() -> Command {
                 .help("The zone whose nodes all fail"),
         )
         .arg(assumptions_flag())
-        .args(arguments(For::Client))
+        .args(setting_arguments(SettingsFor::Client))
 }
 
 pub(crate) fn assumptions_flag() -> Arg {

@@ -1,5 +1,5 @@
-//! The client commands: `status`, `explain`, `doctor`, `history`, `impact`, `drill`, `network`,
-//! `dashboard`, `mark-pods`, `fence` and `unfence`.
+//! The client commands: `status`, `explain`, `pause`, `resume`, `doctor`, `history`, `impact`, `drill`,
+//! `network`, `dashboard`, `mark-pods`, `fence` and `unfence`.
 //!
 //! They use the operator's kubeconfig, and reach the aggregators' `/v1` through the API server's pod
 //! proxy. Operators need them most while something is broken. So each command first gathers its
@@ -8,7 +8,7 @@
 mod aggregators;
 mod backstop;
 mod cluster;
-pub mod config;
+mod config;
 mod connections;
 mod dashboard;
 mod doctor;
@@ -28,6 +28,7 @@ mod objects;
 mod oidc;
 mod overload;
 mod pagination;
+mod pause;
 mod pod_fault;
 mod requests;
 mod status;
@@ -39,20 +40,21 @@ use std::process::ExitCode;
 use clap::{Arg, ArgMatches, Command};
 use serde::Serialize;
 
-use crate::config::{ClientConfig, Output};
+use crate::config::Output;
 use cluster::Cluster;
+pub use config::ClientConfig;
 pub use drill::{commands as drill_commands, pod::run as run_drill_pod};
 pub use history::command as history_command;
 pub use impact::command as impact_command;
 pub use network::command as network_command;
-use swimlet_process::settings::{For, arguments};
-use swimlet_process::terminal::out;
+use swimlet_process::{SettingsFor, print_text, setting_arguments};
 use text::{Page, sanitize};
 
 /// A client command with its own arguments.
 enum Request {
     Status,
     Explain(String),
+    Pause(pause::Options),
     Doctor,
     History(history::Filter),
     Impact(impact::Options),
@@ -73,6 +75,7 @@ impl Invocation {
         Some(Self(match name {
             "status" => Request::Status,
             "explain" => Request::Explain(flags.get_one::<String>("node")?.clone()),
+            "pause" | "resume" => Request::Pause(pause::Options::parse(name, flags)),
             "doctor" => Request::Doctor,
             "history" => Request::History(history::Filter::parse(flags)),
             "impact" => Request::Impact(impact::Options::parse(flags)),
@@ -88,12 +91,13 @@ impl Invocation {
 
 /// The subcommands with their flags.
 #[must_use]
-pub fn commands() -> [Command; 7] {
+pub fn commands() -> [Command; 9] {
+    let [pause, resume] = pause::commands();
     [
         Command::new("status")
             .about("Show members, zones, leader, mode, circuit breakers and verdicts")
             .after_help("Exits with 0 if an aggregator responded, otherwise with 1.")
-            .args(arguments(For::Client)),
+            .args(setting_arguments(SettingsFor::Client)),
         Command::new("explain")
             .about(
                 "Explain a node's verdict: the evidence, the rule that decided, and what would \
@@ -106,14 +110,16 @@ pub fn commands() -> [Command; 7] {
                     .required(true)
                     .help("Name of the Node"),
             )
-            .args(arguments(For::Client)),
+            .args(setting_arguments(SettingsFor::Client)),
+        pause,
+        resume,
         Command::new("doctor")
             .about("Check the installation, and print the cause and a next step for each finding")
             .after_help(
                 "Exits with 0 if all checks pass, 1 if a check warns or cannot run, 2 if a check \
                  fails.",
             )
-            .args(arguments(For::Client)),
+            .args(setting_arguments(SettingsFor::Client)),
         dashboard::command(),
         mark_pods::command(),
         fence::fence_command(),
@@ -134,6 +140,7 @@ pub async fn run(
     let cluster = connected.map_err(|error| anyhow::anyhow!(sanitize(&error.to_string())))?;
     match request {
         Request::Explain(node) => explain::run(&cluster, &node, config.output).await,
+        Request::Pause(options) => pause::run(&cluster, options, config.output).await,
         Request::History(filter) => history::run(&cluster, &filter, config.output).await,
         Request::Impact(options) => impact::run(&cluster, &options, config.output).await,
         Request::Network => Ok(network::run(&cluster, config.output).await),
@@ -178,7 +185,7 @@ fn print(output: Output, namespace: &str, document: &impl Serialize, page: impl 
     match output {
         Output::Text => page().in_namespace(namespace).print(),
         // These types have only strings, numbers and string keys, so serializing cannot fail.
-        Output::Json => out(&format!(
+        Output::Json => print_text(&format!(
             "{}\n",
             serde_json::to_string_pretty(document).unwrap_or_default()
         )),

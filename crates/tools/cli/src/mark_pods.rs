@@ -11,18 +11,15 @@ use anyhow::anyhow;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use futures::{StreamExt, stream};
 use serde::Serialize;
-use swimlet_cluster::Fault;
-use swimlet_cluster::writes::pods::manual::{UnknownNode, unknown_nodes};
-use swimlet_cluster::writes::pods::{NODES_AT_ONCE, SPARED_FOR};
-use swimlet_verdict::Verdict;
+use swimlet_cluster::{Fault, NODES_AT_ONCE, SPARED_FOR, UnknownNode, unknown_nodes};
+use swimlet_judge::Verdict;
 
 use super::aggregators::Discovery;
 use super::cluster::Cluster;
 use super::text::{Page, Tone, as_u64, count, sanitize};
 use crate::config::Output;
 use swimlet_api::v1;
-use swimlet_process::settings::{For, arguments};
-use swimlet_process::terminal::switch;
+use swimlet_process::{SettingsFor, setting_arguments, switch_flag};
 
 const PERMISSIONS: &str = "get and list on nodes and pods, and patch on pods/status";
 
@@ -85,8 +82,11 @@ pub(super) fn command() -> Command {
                 .action(ArgAction::Append)
                 .help("Handle only these Nodes"),
         )
-        .arg(switch("dry-run", "Count the pods without changing them"))
-        .args(arguments(For::Client))
+        .arg(switch_flag(
+            "dry-run",
+            "Count the pods without changing them",
+        ))
+        .args(setting_arguments(SettingsFor::Client))
 }
 
 impl Options {

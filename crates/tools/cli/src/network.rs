@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use clap::Command;
 use serde::Serialize;
 use swimlet_api::v1::network::{Finding, PathQuality, PathTable, PodNetwork, Quality};
-use swimlet_process::settings::{For, arguments};
+use swimlet_process::{SettingsFor, setting_arguments};
 
 use super::aggregators::Discovery;
 use super::cluster::Cluster;
@@ -35,7 +35,7 @@ pub fn command() -> Command {
     Command::new("network")
         .about("Show pod-network faults, and loss and round-trip time by zone, node and node pair")
         .after_help("Exits with 0 if an aggregator returned network data, otherwise with 1.")
-        .args(arguments(For::Client))
+        .args(setting_arguments(SettingsFor::Client))
 }
 
 /// Queries all aggregators and prints the result.

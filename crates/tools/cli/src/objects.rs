@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{
     NodeAddress, NodeAffinity, NodeSelector, NodeSelectorRequirement,
-    PersistentVolumeClaimVolumeSource, Toleration,
+    PersistentVolumeClaimVolumeSource, PodReadinessGate, Toleration,
 };
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
-pub(crate) use swimlet_cluster::objects::node_facts::ZONE_LABEL;
+pub(crate) use swimlet_cluster::ZONE_LABEL;
 
 pub(crate) const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 /// The shortest toleration that is safe: the taint can outlast a 30 s outage by 25 s.
@@ -38,6 +39,27 @@ pub(crate) struct Metadata {
     pub(crate) annotations: Labels,
     pub(crate) owner_references: Vec<OwnerReference>,
     deletion_timestamp: Option<String>,
+    managed_fields: Vec<FieldManager>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct FieldManager {
+    #[serde(rename = "fieldsV1")]
+    fields: ManagedFields,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ManagedFields {
+    #[serde(rename = "f:spec")]
+    spec: ManagedSpec,
+}
+
+#[derive(Default, Deserialize)]
+struct ManagedSpec {
+    #[serde(rename = "f:nodeName")]
+    node_name: Option<IgnoredAny>,
 }
 
 #[derive(Default, Deserialize)]
@@ -49,6 +71,7 @@ pub(crate) struct PodSpec {
     pub(crate) tolerations: Vec<Toleration>,
     pub(crate) volumes: Vec<Volume>,
     containers: Vec<Container>,
+    readiness_gates: Vec<PodReadinessGate>,
 }
 
 #[derive(Default, Deserialize)]
@@ -73,6 +96,7 @@ pub(crate) struct Affinity {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Volume {
     pub(crate) persistent_volume_claim: Option<PersistentVolumeClaimVolumeSource>,
+    ephemeral: Option<IgnoredAny>,
 }
 
 #[derive(Default, Deserialize)]
@@ -124,10 +148,33 @@ impl Metadata {
         self.labels.get(key).map_or("", String::as_str)
     }
 
+    pub(crate) fn controller(&self) -> Option<&OwnerReference> {
+        let mut owners = self.owner_references.iter();
+        owners.find(|owner| owner.controller == Some(true))
+    }
+
+    /// Copies the fields that the aggregators' rule for replicas reads.
+    pub(crate) fn to_object_meta(&self) -> ObjectMeta {
+        ObjectMeta {
+            labels: Some(self.labels.clone()),
+            annotations: Some(self.annotations.clone()),
+            owner_references: Some(self.owner_references.clone()),
+            ..ObjectMeta::default()
+        }
+    }
+
     pub(crate) fn has_labels(&self, wanted: &[(String, String)]) -> bool {
         wanted
             .iter()
             .all(|(key, value)| self.labels.get(key) == Some(value))
+    }
+}
+
+impl Pod {
+    /// Whether it was created with `nodeName`. The scheduler's binding gives that field no manager.
+    pub(crate) fn names_its_node(&self) -> bool {
+        let mut managers = self.metadata.managed_fields.iter();
+        managers.any(|manager| manager.fields.spec.node_name.is_some())
     }
 }
 
@@ -138,6 +185,13 @@ impl PodSpec {
         let first = self.toleration(UNREACHABLE, "", "NoExecute");
         let seconds = first.map_or(Some(0), |toleration| toleration.toleration_seconds);
         seconds.map(|seconds| seconds.max(0).unsigned_abs())
+    }
+
+    pub(crate) fn has_claim_or_gate(&self) -> bool {
+        let is_claim = |volume: &Volume| {
+            volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some()
+        };
+        self.volumes.iter().any(is_claim) || !self.readiness_gates.is_empty()
     }
 
     pub(crate) fn host_ports(&self) -> impl Iterator<Item = i32> {

@@ -19,7 +19,7 @@ use jiff::Timestamp;
 use kube::Client;
 use kube::client::Body;
 use kube::config::AuthInfo;
-use swimlet_cluster::connection::kubeconfig::Loaded;
+use swimlet_cluster::LoadedKubeconfig;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 use tower::BoxError;
@@ -47,7 +47,7 @@ pub(super) struct Session {
 impl Session {
     /// Takes over authentication if the user has an OIDC refresh token. Any other user is left to
     /// kube, which sends an ID token as it is.
-    pub(super) fn take(loaded: &mut Loaded) -> Option<Self> {
+    pub(super) fn take(loaded: &mut LoadedKubeconfig) -> Option<Self> {
         let auth = &mut loaded.config.auth_info;
         let settings = Settings::of(auth)?;
         settings.get(REFRESH_TOKEN)?;

@@ -16,7 +16,7 @@ pub(super) struct Overload {
 }
 
 impl Overload {
-    /// Returns `None` unless the leader says that it is overloaded, which 0.2.0 does not report.
+    /// Returns `None` unless the leader says that it is overloaded.
     pub(super) async fn of_leader(cluster: &Cluster, discovery: &Discovery) -> Option<Self> {
         let leader = discovery.leader()?;
         let load: Load = discovery.query_pod(cluster, leader, "load").await?;

@@ -18,7 +18,7 @@ pub(super) fn cost_without_requests() -> String {
     )
 }
 
-/// Whether the aggregator may send heartbeat requests through Nodes. Older releases lack the setting.
+/// Whether the aggregator may send heartbeat requests through Nodes.
 pub(super) fn sends_requests_through_nodes(status: &v1::Status) -> bool {
     status.settings["node-requests"]["value"] == "true"
 }

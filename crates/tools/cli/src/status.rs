@@ -7,19 +7,20 @@ use std::process::ExitCode;
 
 use jiff::Timestamp;
 use serde::Serialize;
-use swimlet_verdict::Verdict;
+use swimlet_judge::Verdict;
 
 use self::state::state;
 use super::aggregators::{self, AggregatorPod, Discovery};
 use super::backstop;
 use super::cluster::Cluster;
-use super::down::{Down, is_down, is_unchecked};
+use super::down::{Down, describe, is_down, is_unchecked};
 use super::fencing::{self, Fence};
 use super::overload::Overload;
 use super::requests::{self, is_suspect};
 use super::text::{Page, Tone, age, as_u64, count};
 use crate::config::Output;
 use swimlet_api::v1;
+use swimlet_api::v1::account::Account;
 
 /// The maximum number of zones listed.
 const ZONES_MAX: usize = 24;
@@ -40,7 +41,7 @@ struct Overview {
     nodes: Vec<v1::Standing>,
     /// The fences that have not ended, stalled ones first.
     fences: Vec<Fence>,
-    /// The nodes that are down; `None` if their Ready conditions were not read.
+    /// The nodes that are down; `None` if the leader did not say.
     down: Option<BTreeSet<String>>,
     /// Those of them that swimlet cannot check.
     down_unchecked: BTreeSet<String>,
@@ -85,10 +86,6 @@ impl Overview {
             down,
         }
     }
-
-    fn is_down(&self, node: &str) -> bool {
-        self.down.as_ref().is_some_and(|all| all.contains(node))
-    }
 }
 
 /// Queries the cluster and prints the result.
@@ -109,9 +106,9 @@ pub(super) async fn run(cluster: &Cluster, output: Output) -> ExitCode {
             Ok(verdicts) => nodes = verdicts.nodes,
             Err(why) => failed("the verdicts", why),
         }
-        match live {
-            Ok(live) => down = Some(Down::from(live)),
-            Err(why) => failed("the Ready conditions", why),
+        match live.and_then(Down::try_from) {
+            Ok(all) => down = Some(all),
+            Err(why) => failed("the nodes that are down", why),
         }
     }
     let overview = Overview {
@@ -254,7 +251,10 @@ fn show_marking(page: &mut Page, status: &v1::Status) {
     show_node_mark_delay(page, status);
     for policy in &status.policies {
         let nodes = count(policy.nodes as u64, "node");
-        let text = format!("{}: {} on {nodes}", policy.name, policy.mode);
+        let mut text = format!("{}: {} on {nodes}", policy.name, policy.mode);
+        if let Some(seconds) = policy.node_mark_delay_s {
+            text = format!("{text}, with a node mark delay of {seconds}s");
+        }
         page.row("Policy", &text, Tone::Plain);
     }
     if let Some(reason) = &status.paused {
@@ -293,17 +293,15 @@ fn show_marking(page: &mut Page, status: &v1::Status) {
     show_regime(page, &status.regime);
     let fallback = backstop::describe(status.regime.backstop());
     page.row("Fallback", &fallback, Tone::Plain);
-    if let Some(requests) = &status.heartbeat_requests {
-        show_heartbeat_requests(page, requests);
-    }
-    if let Some(proof) = &status.proof {
-        show_proof(page, proof);
-    }
+    show_heartbeat_requests(page, &status.heartbeat_requests);
+    show_proof(page, &status.proof);
 }
 
 fn show_node_mark_delay(page: &mut Page, status: &v1::Status) {
     if let Some((delay, _)) = aggregators::node_mark_delay(status) {
-        let text = format!("pods are marked first, and the Node {delay} after a failure began");
+        let text = format!(
+            "replicas are marked first; the Node and its other pods {delay} after a failure began"
+        );
         page.row("Delay", &text, Tone::Plain);
     }
 }
@@ -429,26 +427,29 @@ fn show_unhealthy_nodes(page: &mut Page, overview: &Overview) {
     page.heading("Nodes that need attention");
     let mut rows = vec![["NODE", "FOR", "VERDICT"].map(str::to_owned)];
     rows.extend(nodes.iter().take(NODES_MAX).map(|node| {
-        // `since_ms` is the age of the verdict, not of the suspicion.
-        let (since, mut verdict) = if is_suspect(node) {
-            let reporters = count(as_u64(node.accusers), "member");
-            ("-".to_owned(), format!("Suspect (reported by {reporters})"))
-        } else {
-            (
-                age(node.since_ms),
+        let failure = node.account.as_ref().filter(|it| !it.summary.is_empty());
+        let (since_ms, mut verdict) = match failure {
+            Some(account) if is_down(node) || !is_suspect(node) => {
+                let undated = Account {
+                    for_ms: None,
+                    ..account.clone()
+                };
+                (
+                    account.for_ms,
+                    format!("{}; {}", account.verdict, describe(&undated)),
+                )
+            }
+            // `since_ms` is the age of the verdict, not of the suspicion.
+            _ if is_suspect(node) => {
+                let reporters = count(as_u64(node.accusers), "member");
+                (None, format!("Suspect (reported by {reporters})"))
+            }
+            _ => (
+                Some(node.since_ms),
                 format!("{} ({})", node.verdict, node.rule),
-            )
+            ),
         };
-        if !is_down(&node.verdict, false) && overview.is_down(&node.name) {
-            verdict.push_str(if overview.down_unmarked.contains(&node.name) {
-                "; down: silent to its peers, and not marked"
-            } else {
-                "; down: Ready=Unknown"
-            });
-        }
-        if let Some(remaining_ms) = node.node_mark_in_ms {
-            verdict = format!("{verdict}; pods only, the Node in {}", age(remaining_ms));
-        }
+        let since = since_ms.map_or("-".to_owned(), age);
         let request = node.heartbeat_request.as_ref();
         if let Some(request) = request.filter(|request| request.asked_ms_ago.is_some()) {
             verdict = format!("{verdict}; heartbeat request {}", request.state);
@@ -588,38 +589,47 @@ mod tests {
         }
     }
 
-    /// A working leader's view of nodes `n0`, `n1`, … with these verdicts and Ready conditions.
-    fn overview(cells: &[(&str, &str)], silent: &[&str]) -> Overview {
+    /// The account of a node that is down, and of which this much is marked.
+    fn down(verdict: &str, marked: &str) -> Account {
+        let account = serde_json::json!({
+            "health": "down", "verdict": verdict, "marked": marked, "summary": "what was done",
+        });
+        serde_json::from_value(account).unwrap()
+    }
+
+    /// A working leader's view of nodes `n0`, `n1`, … with these verdicts. Those that are down have their `marked`.
+    fn overview(cells: &[(&str, Option<&str>)]) -> Overview {
         let mut status = serde_json::from_str::<v1::Status>(
             r#"{"leads": true, "edge": {"api_answers": true, "nodes_fresh": true}}"#,
         )
         .unwrap();
-        let mut words = Vec::new();
-        let mut live = Vec::new();
         let mut nodes = Vec::new();
-        for (index, &(verdict, ready)) in cells.iter().enumerate() {
-            let name = format!("n{index}");
-            live.push((name.clone(), 0, words.len(), 0, words.len() + 1, false, 0));
-            words.extend([verdict, ready]);
+        for (index, &(verdict, marked)) in cells.iter().enumerate() {
             *status
                 .nodes
                 .by_verdict
                 .entry(verdict.to_owned())
                 .or_default() += 1;
             nodes.push(v1::Standing {
-                name,
+                name: format!("n{index}"),
                 verdict: verdict.to_owned(),
+                account: marked.map(|marked| down(verdict, marked)),
                 ..v1::Standing::default()
             });
         }
-        let live = serde_json::json!({"words": words, "nodes": live, "silent": silent});
-        let live: v1::live::Update = serde_json::from_value(live).unwrap();
+        let accounts = nodes
+            .iter()
+            .filter_map(|node| Some((node.name.clone(), node.account.clone()?)));
+        let live = v1::live::Update {
+            accounts: Some(accounts.collect()),
+            ..Default::default()
+        };
         let mut discovery = Discovery::default();
         discovery.aggregators.push(AggregatorPod {
             status: Some(status),
             ..AggregatorPod::default()
         });
-        Overview::new(discovery, nodes, Vec::new(), Some(live.into()))
+        Overview::new(discovery, nodes, Vec::new(), live.try_into().ok())
     }
 
     fn page_text(overview: &Overview) -> String {
@@ -628,57 +638,55 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_kubernetes_marked_is_down_whatever_its_verdict() {
-        let cells = [
-            ("Alive", "True"),
-            ("Alive", "Unknown"),
-            ("Left", "Unknown"),
-            ("AgentMissing", "Unknown"),
-            ("Unmonitored", "Unknown"),
-            ("Left", "True"),
-        ];
-        let mut overview = overview(&cells, &[]);
-        let text = page_text(&overview);
-        assert!(text.contains("Working: 4 of 6 nodes down Leader"), "{text}");
-        assert_eq!(text.matches("down: Ready=Unknown").count(), 4, "{text}");
-        assert_eq!(Vec::from_iter(&overview.down_unchecked), ["n4"]);
-
-        overview.down = None;
-        let unread = "Working: at least 0 of 6 nodes down".to_owned();
-        assert_eq!(state(&overview), (unread, Tone::Warning));
+    fn the_accounts_say_which_nodes_are_down_whatever_their_verdicts() {
+        let unmarked = "Working: 1 of 2 nodes down (1 not marked)";
+        let cut_off = "Working: 0 of 2 nodes down, 1 cut off from peers";
+        for (verdict, marked, expected, tone) in [
+            ("Left", None, "Working: 0 of 2 nodes down", Tone::Good),
+            (
+                "Alive",
+                Some("node"),
+                "Working: 1 of 2 nodes down",
+                Tone::Warning,
+            ),
+            ("Left", Some("no"), unmarked, Tone::Warning),
+            ("MeshCutOff", Some("no"), unmarked, Tone::Warning),
+            ("MeshCutOff", None, cut_off, Tone::Warning),
+        ] {
+            let overview = overview(&[("Alive", None), (verdict, marked)]);
+            assert_eq!(state(&overview), (expected.to_owned(), tone), "{verdict}");
+            let text = page_text(&overview);
+            assert_eq!(
+                text.contains("down: what was done"),
+                marked.is_some(),
+                "{text}"
+            );
+        }
+        let unchecked = overview(&[("Left", Some("node")), ("Unmonitored", Some("node"))]);
+        assert_eq!(Vec::from_iter(&unchecked.down_unchecked), ["n1"]);
     }
 
     #[test]
-    fn a_host_that_witnesses_find_silent_is_never_shown_as_healthy() {
-        let unmarked = "Working: 1 of 2 nodes down (1 not marked)";
-        let cut_off = "Working: 0 of 2 nodes down, 1 cut off from peers";
-        for (verdict, silent, expected, tone) in [
-            ("Left", &[][..], "Working: 0 of 2 nodes down", Tone::Good),
-            ("Left", &["n1"], unmarked, Tone::Warning),
-            ("Alive", &["n1"], unmarked, Tone::Warning),
-            ("MeshCutOff", &["n1"], unmarked, Tone::Warning),
-            ("Withheld", &[], unmarked, Tone::Warning),
-            ("MeshCutOff", &[], cut_off, Tone::Warning),
-        ] {
-            let overview = overview(&[("Alive", "True"), (verdict, "True")], silent);
-            assert_eq!(state(&overview), (expected.to_owned(), tone), "{verdict}");
-            let text = page_text(&overview);
-            let rows = text.matches("down: silent to its peers").count();
-            assert_eq!(rows, silent.len(), "{text}");
-        }
+    fn without_accounts_no_number_of_nodes_is_said_to_be_down() {
+        let mut overview = overview(&[("Alive", None)]);
+        overview.down = Down::try_from(v1::live::Update::default())
+            .ok()
+            .map(|down| down.all);
+        let unread = "Working: at least 0 of 1 node down".to_owned();
+        assert_eq!(state(&overview), (unread, Tone::Warning));
     }
 
     #[test]
     fn a_failed_mark_degrades_the_state_until_the_node_is_marked() {
         let failing = "Degraded: 1 of 1 node down (1 not marked); swimlet cannot mark n0: denied";
-        for (ready, expected) in [("True", failing), ("Unknown", "Working")] {
+        for (marked, expected) in [("no", failing), ("node", "Working")] {
             let live = serde_json::json!({
-                "words": ["Unreachable", ready], "nodes": [["n0", 0, 0, 0, 1, false, 0]],
+                "accounts": {"n0": down("Unreachable", marked)},
                 "failed_marks": [{"node": "n0", "error": "denied"}],
             });
             let live: v1::live::Update = serde_json::from_value(live).unwrap();
-            let discovery = overview(&[("Unreachable", ready)], &[]).discovery;
-            let overview = Overview::new(discovery, Vec::new(), Vec::new(), Some(live.into()));
+            let discovery = overview(&[("Unreachable", Some(marked))]).discovery;
+            let overview = Overview::new(discovery, Vec::new(), Vec::new(), live.try_into().ok());
             let (text, _) = state(&overview);
             assert!(text.starts_with(expected), "{text}");
         }
@@ -701,9 +709,9 @@ mod tests {
             ),
             ("relaxed", "observe", "Hold", 3_600, "Working"),
         ] {
-            let mut overview = overview(&[("Alive", "True"), ("Withheld", "True")], &[]);
-            let node = &mut overview.nodes[0];
-            (node.rule, node.since_ms) = (rule.to_owned(), down_s * 1_000);
+            let mut overview = overview(&[("Alive", None), ("Withheld", Some("no"))]);
+            let account = overview.nodes[0].account.as_mut().unwrap();
+            (account.awaits, account.for_ms) = (rule.to_lowercase(), Some(down_s * 1_000));
             let status = overview.discovery.aggregators[0].status.as_mut().unwrap();
             (status.regime.regime, status.mode) = (Some(regime.to_owned()), mode.to_owned());
             let (text, _) = state(&overview);
@@ -757,10 +765,15 @@ mod tests {
     #[test]
     fn the_node_mark_delay_and_what_remains_of_it_are_shown() {
         let status = serde_json::json!({"settings": {"node-mark-delay": {"value": "40s"}}});
-        let verdicts = serde_json::json!({"nodes": [{"node_mark_in_ms": 3_000}]});
+        let verdicts = serde_json::json!({"nodes": [{"account": {
+            "health": "down", "cause": "silent", "summary": "waiting", "awaits_ms": 3_000,
+        }}]});
         let status = serde_json::from_value(status).unwrap();
         let page = page_of(status, serde_json::from_value(verdicts).unwrap()).plain();
-        for part in ["the Node 40s after", "pods only, the Node in 3.0 s"] {
+        for part in [
+            "other pods 40s after",
+            "down (silent host): waiting (3.0 s left)",
+        ] {
             assert!(page.contains(part), "{part:?} is missing in:\n{page}");
         }
     }
@@ -768,9 +781,9 @@ mod tests {
     #[test]
     fn the_state_line_reports_working_paused_restricted_degraded_or_unavailable() {
         let status = |change: fn(&mut v1::Status)| {
-            let mut cells = vec![("Alive", "True"); 3];
-            cells.extend([("Unreachable", "Unknown"), ("Withheld", "Unknown")]);
-            let mut overview = overview(&cells, &[]);
+            let mut cells = vec![("Alive", None); 3];
+            cells.extend([("Unreachable", Some("node")), ("Withheld", Some("node"))]);
+            let mut overview = overview(&cells);
             change(overview.discovery.aggregators[0].status.as_mut().unwrap());
             state(&overview).0
         };
@@ -789,7 +802,7 @@ mod tests {
             leaderless.starts_with("Unavailable: there is no leader"),
             "{leaderless}"
         );
-        let mut absent = overview(&[], &[]);
+        let mut absent = overview(&[]);
         absent.discovery.aggregators.clear();
         assert!(state(&absent).0.starts_with("Unavailable"));
     }

@@ -122,7 +122,7 @@ impl Page {
 
     /// Prints to standard error, so that standard output has only JSON.
     pub(super) fn print_to_stderr(self) {
-        swimlet_process::terminal::say(&self.0);
+        swimlet_process::say(&self.0);
     }
 
     /// Returns the text without styles.
@@ -210,6 +210,15 @@ pub(super) fn as_u64(number: usize) -> u64 {
 pub(super) fn count(number: u64, what: &str) -> String {
     let plural = if number == 1 { "" } else { "s" };
     format!("{number} {what}{plural}")
+}
+
+pub(crate) fn parse_duration(text: &str) -> Result<jiff::SignedDuration, &'static str> {
+    let days = jiff::SpanRelativeTo::days_are_24_hours();
+    let duration = text
+        .parse::<jiff::Span>()
+        .and_then(|span| span.to_duration(days));
+    let duration = duration.ok().filter(|duration| duration.as_secs() > 0);
+    duration.ok_or("expected a duration of 1s or more, such as 30m, 1h or 2d")
 }
 
 #[cfg(test)]

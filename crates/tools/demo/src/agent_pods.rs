@@ -13,7 +13,7 @@ use kube::api::{Api, Patch, PatchParams, PostParams};
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Client, ResourceExt};
 use serde_json::json;
-use swimlet_cluster::heartbeats::{AGENTS, HEARTBEAT_TOLERATION, REQUESTS_AT_ONCE};
+use swimlet_cluster::{AGENT_SELECTOR, HEARTBEAT_TOLERATION, REQUESTS_AT_ONCE};
 use swimlet_protocol::lock;
 use tokio::time::sleep;
 
@@ -39,7 +39,9 @@ impl AgentPods {
 
     /// Creates a node's pod. Call it before the node's kubelet starts.
     pub async fn create(&self, node: &str) -> anyhow::Result<()> {
-        let labels = AGENTS.split(',').filter_map(|label| label.split_once('='));
+        let labels = AGENT_SELECTOR
+            .split(',')
+            .filter_map(|label| label.split_once('='));
         let pod = serde_json::from_value(json!({
             "metadata": {"name": node, "labels": labels.collect::<BTreeMap<_, _>>()},
             "spec": {

@@ -6,21 +6,20 @@ use std::time::Duration;
 
 use anyhow::Context;
 use futures::future::try_join_all;
+use swimlet_fake_api::{FakeApi, HollowKubelet, HollowPod, KubeletSpec, Options as FakeApiOptions};
+use swimlet_judge::DEFAULT_NODE_MARK_DELAY;
+use swimlet_process::OwnMetrics;
 use swimlet_protocol::{Identity, MemberKey, NodeName, Role};
-use swimlet_standin::{HollowKubelet, HollowPod, KubeletSpec, Options as StandinOptions, Standin};
-use swimlet_telemetry::admin::OwnMetrics;
 use swimlet_transport::Transport;
 use tokio_util::sync::CancellationToken;
 
-use crate::AgentPods;
 use crate::loopback::{AGGREGATORS, Loopback, NAMESPACE, Place};
+use crate::scenario::Scenario;
+use crate::{AgentPods, replicas};
 use swimlet_agent as agent;
 use swimlet_aggregator::{self as aggregator, Aggregator};
-use swimlet_member::activity::Subscriber;
-use swimlet_member::config::Seed;
-use swimlet_member::start::Tasks;
+use swimlet_member::{Seed, Subscriber, Tasks};
 
-const PODS_PER_NODE: u16 = 2;
 /// The interval between a kubelet's Lease renewals. The kubelets are staggered evenly across it.
 const LEASE_RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
 /// Identifies the aggregators in the fake API server's request log.
@@ -47,7 +46,7 @@ pub(crate) struct DemoAggregator {
 }
 
 pub(crate) struct DemoCluster {
-    pub(crate) standin: Standin,
+    pub(crate) fake_api: FakeApi,
     pub(crate) nodes: Vec<DemoNode>,
     pub(crate) aggregators: Vec<DemoAggregator>,
     /// Every member's name, for the output.
@@ -77,6 +76,14 @@ impl DemoNode {
         self.agent_pods.power_on(self.name.as_str()).await
     }
 
+    /// Ends a pause, which began like a crash.
+    pub(crate) async fn thaw(&self) -> anyhow::Result<()> {
+        self.transport.wake_up();
+        let thawed = self.kubelet.thaw().await;
+        thawed.context("cannot restart the demo's kubelet")?;
+        self.agent_pods.power_on(self.name.as_str()).await
+    }
+
     /// Restores a crashed node, with a new boot ID.
     pub(crate) async fn reboot(&self) -> anyhow::Result<()> {
         self.transport.wake_up();
@@ -96,28 +103,27 @@ impl DemoNode {
 }
 
 impl DemoCluster {
-    /// Starts `count` nodes, their agents, and three aggregators. `fencing` prepares the cluster
-    /// for a fencer.
+    /// Starts `count` nodes, their agents, and three aggregators, for this scenario or the default demo.
     pub(crate) async fn start(
         count: u16,
-        fencing: bool,
+        scenario: Option<Scenario>,
         subscriber: Subscriber,
     ) -> anyhow::Result<Self> {
-        let options = StandinOptions {
+        let options = FakeApiOptions {
             namespaces: vec![NAMESPACE.to_owned()],
-            ..StandinOptions::default()
+            ..FakeApiOptions::default()
         };
-        let standin = Standin::start(options).await?;
-        if fencing {
-            standin.install_crds();
+        let fake_api = FakeApi::start(options).await?;
+        if scenario == Some(Scenario::Failover) {
+            fake_api.install_crds();
         }
         let hosts = Loopback::new("demo".parse()?, subscriber)?;
         if cfg!(target_os = "macos") {
             hosts.check_addresses(count)?;
         }
         let mut demo = Self {
-            agent_pods: AgentPods::new(standin.client()?),
-            standin,
+            agent_pods: AgentPods::new(fake_api.client()?),
+            fake_api,
             nodes: Vec::new(),
             aggregators: Vec::new(),
             names: BTreeMap::new(),
@@ -126,8 +132,10 @@ impl DemoCluster {
         let echoes = demo.agent_pods.clone().echo_requests();
         demo.tasks.spawn_until_stop("echoes", echoes);
         for index in 1..=AGGREGATORS.min(count) {
-            demo.add_aggregator(&hosts, index, fencing).await?;
+            demo.add_aggregator(&hosts, index, scenario).await?;
         }
+        let nodes = Vec::from_iter((1..=count).map(node_name));
+        replicas::create(demo.fake_api.client()?, &nodes).await?;
         for index in 1..=count {
             demo.add_node(&hosts, index, count).await?;
         }
@@ -216,30 +224,30 @@ impl DemoCluster {
             .map(|node| node.transport.clone().shutdown());
         futures::future::join_all(transports).await;
         self.tasks.end().await;
-        self.standin.shutdown().await;
+        self.fake_api.shutdown().await;
     }
 
     /// Adds node number `index` of `count`.
     async fn add_node(&mut self, hosts: &Loopback, index: u16, count: u16) -> anyhow::Result<()> {
-        let name: NodeName = format!("node-{index:02}").parse()?;
+        let name: NodeName = node_name(index).parse()?;
         let zone = zone_of(index);
         let ip = hosts.address(index);
-        let pods = (1..=PODS_PER_NODE).map(|pod| HollowPod {
+        let pod = HollowPod {
             namespace: "default".to_owned(),
-            name: format!("web-{index:02}-{pod}"),
-        });
+            name: format!("other-{name}"),
+        };
         let kubelet = KubeletSpec {
             zone: Some(zone.clone()),
             address: ip,
-            pods: pods.collect(),
+            pods: vec![pod],
             first_renewal: Some(LEASE_RENEWAL_INTERVAL * u32::from(index) / u32::from(count)),
             ..KubeletSpec::new(name.as_str())
         };
         self.agent_pods.create(name.as_str()).await?;
-        let kubelet = self.standin.kubelet(kubelet).await?;
+        let kubelet = self.fake_api.kubelet(kubelet).await?;
         let api = Seed {
-            host: self.standin.address().ip().to_string(),
-            port: self.standin.address().port(),
+            host: self.fake_api.address().ip().to_string(),
+            port: self.fake_api.address().port(),
         };
         let place = Place {
             name: name.clone(),
@@ -265,7 +273,7 @@ impl DemoCluster {
         &mut self,
         hosts: &Loopback,
         index: u16,
-        fencing: bool,
+        scenario: Option<Scenario>,
     ) -> anyhow::Result<()> {
         let name: NodeName = format!("aggregator-{index}").parse()?;
         let metrics = OwnMetrics::new(Role::Aggregator)?;
@@ -274,11 +282,14 @@ impl DemoCluster {
             zone: zone_of(index).parse()?,
             host: index,
         };
-        let node = format!("node-{index:02}").parse()?;
-        let mut spec = hosts.aggregator(place, node, self.standin.config(USER_AGENT))?;
-        if fencing {
+        let node = node_name(index).parse()?;
+        let mut spec = hosts.aggregator(place, node, self.fake_api.config(USER_AGENT))?;
+        if scenario.is_none() {
+            spec.kube.node_mark_delay = DEFAULT_NODE_MARK_DELAY;
+        }
+        if scenario == Some(Scenario::Failover) {
             // The fencer expects the Lease's holder in the form NAME_SUFFIX.
-            spec.edge.election.identity.push_str("_0");
+            spec.kube.election.identity.push_str("_0");
         }
         let identity = spec.member.identity.clone();
         self.tasks.metrics = Some(metrics.clone());
@@ -300,4 +311,8 @@ impl DemoCluster {
 fn zone_of(index: u16) -> String {
     let zone = ["zone-a", "zone-b", "zone-c"][usize::from(index) % 3];
     zone.to_owned()
+}
+
+fn node_name(index: u16) -> String {
+    format!("node-{index:02}")
 }

@@ -16,11 +16,11 @@ use anyhow::{Context, bail, ensure};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
-use swimlet_fence::names::TAINT_KEY;
-use swimlet_member::start::Tasks;
+use swimlet_fence::TAINT_KEY;
+use swimlet_judge::Verdict;
+use swimlet_member::Tasks;
 use swimlet_policy::{NodeFence, Phase};
-use swimlet_process::supervisor::Shutdown;
-use swimlet_verdict::Verdict;
+use swimlet_process::Shutdown;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -64,7 +64,7 @@ const MILESTONES: [(&str, &str, &str); 6] = [
 pub(super) async fn run(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
     let cluster = incident.cluster;
     let node = cluster.nodes.last().context("there is no node")?;
-    let (name, client) = (node.name.as_str(), cluster.standin.client()?);
+    let (name, client) = (node.name.as_str(), cluster.fake_api.client()?);
     let mut tasks = Tasks::new(CancellationToken::new());
     for aggregator in &cluster.aggregators {
         install::expose(&client, aggregator, &mut tasks).await?;
@@ -72,7 +72,7 @@ pub(super) async fn run(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> 
     let machine = Machine::start(&mut tasks).await?;
     install::policy(&client, name, &machine).await?;
     let files = Files::new()?;
-    let settings = files.settings(&cluster.standin).await?;
+    let settings = files.settings(&cluster.fake_api).await?;
     let failover = Failover {
         old_uid: workload::start(&client, name).await?,
         changes: Changes::watch(&client, name, &mut tasks).await?,

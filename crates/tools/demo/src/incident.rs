@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use serde_json::{Value, json};
+use swimlet_judge::{Decision, Verdict};
 use swimlet_mesh::Event as MeshEvent;
+use swimlet_process::catalogue;
 use swimlet_protocol::{MemberKey, NodeName};
-use swimlet_roles::aggregator::VIEW_EVERY;
-use swimlet_telemetry::catalogue;
-use swimlet_verdict::{Decision, Verdict};
+use swimlet_roles::VIEW_EVERY;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::cluster::{DemoAggregator, DemoCluster};
@@ -20,7 +20,7 @@ use super::printer::{Tone, millis};
 use super::runner::Runner;
 use super::snapshot::{self, Snapshot};
 use swimlet_api::v1;
-use swimlet_member::activity::{Activity, Notification};
+use swimlet_member::{Activity, Notification};
 
 /// Similar changes within one interval are printed on one line.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

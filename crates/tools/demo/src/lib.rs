@@ -6,12 +6,14 @@
 
 mod agent_pods;
 mod cluster;
+mod crash;
 mod failover;
 mod incident;
-pub mod loopback;
+mod loopback;
 mod observed;
 mod outcome;
 mod printer;
+mod replicas;
 mod run;
 mod runner;
 mod scenario;
@@ -20,9 +22,10 @@ mod snapshot;
 use clap::{Arg, ArgMatches, Command, value_parser};
 
 use scenario::Scenario;
-use swimlet_process::terminal::switch;
+use swimlet_process::switch_flag;
 
 pub use agent_pods::AgentPods;
+pub use loopback::{AGGREGATORS, Loopback, NAMESPACE, Place};
 pub use run::run;
 
 /// The minimum cluster size. With two nodes, each is the other's only witness besides the
@@ -67,9 +70,9 @@ pub fn command() -> Command {
                 .value_name("NAME")
                 .conflicts_with("kill")
                 .value_parser(value_parser!(Scenario))
-                .help("Run an incident scenario; each takes up to two minutes"),
+                .help("Run an incident scenario, without a node mark delay; each takes up to two minutes"),
         )
-        .arg(switch(
+        .arg(switch_flag(
             "json",
             "Print one JSON object per line; the last one is the summary",
         ))

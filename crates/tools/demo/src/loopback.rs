@@ -8,21 +8,15 @@ use std::time::Duration;
 
 use anyhow::Context;
 use kube::Config;
-use swimlet_cluster::election::Timing;
-use swimlet_cluster::{Clients, ElectionConfig, HeartbeatRequests, KubeClientConfig, Mode};
+use swimlet_cluster::{Clients, ElectionConfig, KubeClientConfig, Mode, Timing};
+use swimlet_fake_api::claim_subnet;
+use swimlet_process::{Readiness, random_seed};
 use swimlet_protocol::{ClusterId, Identity, NodeName, Role, Zone};
-use swimlet_standin::claim_subnet;
-use swimlet_telemetry::admin::Readiness;
-use swimlet_transport::Credentials;
-use swimlet_transport::ca::{Authority, Issued};
-use swimlet_verdict::Profile;
+use swimlet_transport::{Authority, Credentials, Issued};
 
 use swimlet_agent as agent;
 use swimlet_aggregator as aggregator;
-use swimlet_member::activity::Subscriber;
-use swimlet_member::config::{Seed, mesh_port};
-use swimlet_member::start;
-use swimlet_process::random_seed;
+use swimlet_member::{MemberSpec, Seed, Subscriber, mesh_port};
 
 /// The number of aggregators, as in the manifests. They run on the first hosts.
 pub const AGGREGATORS: u16 = 3;
@@ -140,41 +134,43 @@ impl Loopback {
         })
     }
 
-    /// Returns the spec of an aggregator on `node`, in enforce mode.
+    /// Returns the spec of an aggregator on `node`, in enforce mode and without a node mark delay.
     pub fn aggregator(
         &self,
         place: Place,
         node: NodeName,
         api: Config,
     ) -> anyhow::Result<aggregator::Spec> {
+        let election = ElectionConfig {
+            namespace: NAMESPACE.to_owned(),
+            lease: "swimlet-aggregator".to_owned(),
+            identity: place.name.to_string(),
+            timing: Timing::default(),
+        };
         Ok(aggregator::Spec {
             host: Some(node),
-            profile: Profile::Default,
-            node_mark_delay: Duration::ZERO,
-            edge: KubeClientConfig {
-                cluster: self.cluster.clone(),
-                mode: Mode::Enforce,
-                election: ElectionConfig {
-                    namespace: NAMESPACE.to_owned(),
-                    lease: "swimlet-aggregator".to_owned(),
-                    identity: place.name.to_string(),
-                    timing: Timing::default(),
-                },
-                ca: None,
-                seed: random_seed(),
+            restores_pods: true,
+            monitors_pod_network: false,
+            kube: KubeClientConfig {
+                node_mark_delay: Duration::ZERO,
+                ..KubeClientConfig::new(
+                    self.cluster.clone(),
+                    Mode::Enforce,
+                    election,
+                    random_seed(),
+                )
             },
-            heartbeat_requests: HeartbeatRequests::Auto,
             member: self.member(Role::Aggregator, place, 0)?,
             clients: Clients::from_config(api)?,
             subscriber: self.subscriber.clone(),
         })
     }
 
-    fn member(&self, role: Role, place: Place, kubelet_port: u16) -> anyhow::Result<start::Spec> {
+    fn member(&self, role: Role, place: Place, kubelet_port: u16) -> anyhow::Result<MemberSpec> {
         let address = SocketAddr::new(self.address(place.host), mesh_port(role));
         let identity = self.identity(role, place.name);
         let (issued, ca) = self.issue(&identity)?;
-        Ok(start::Spec {
+        Ok(MemberSpec {
             identity,
             zone: place.zone,
             bind: vec![address],

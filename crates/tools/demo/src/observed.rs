@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swimlet_api::v1;
-use swimlet_verdict::Verdict;
+use swimlet_judge::Verdict;
 
 use super::snapshot::Snapshot;
 

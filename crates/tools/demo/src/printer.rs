@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use swimlet_process::terminal::out;
+use swimlet_process::print_text;
 
 /// Selects the colour of a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,16 +46,16 @@ impl Printer {
                 if let (Value::Object(object), Value::Object(fields)) = (&mut object, fields) {
                     object.extend(fields);
                 }
-                out(&format!("{object}\n"));
+                print_text(&format!("{object}\n"));
             }
-            Self::Plain => out(&format!("{:7.3}s  {text}\n", at.as_secs_f64())),
+            Self::Plain => print_text(&format!("{:7.3}s  {text}\n", at.as_secs_f64())),
             Self::Terminal => {
                 let colour = match tone {
                     Tone::Neutral => "0",
                     Tone::Bad => "1;31",
                     Tone::Good => "1;32",
                 };
-                out(&format!(
+                print_text(&format!(
                     "\r\x1b[2K\x1b[2m{:7.3}s\x1b[0m  \x1b[{colour}m{text}\x1b[0m\n",
                     at.as_secs_f64()
                 ));
@@ -66,7 +66,7 @@ impl Printer {
     /// Replaces the progress line, on a terminal.
     pub(crate) fn progress(self, at: Duration, text: &str) {
         if let Self::Terminal = self {
-            out(&format!(
+            print_text(&format!(
                 "\r\x1b[2K\x1b[2m{:7.3}s  {text}\x1b[0m",
                 at.as_secs_f64()
             ));
@@ -75,7 +75,7 @@ impl Printer {
 
     pub(crate) fn clear_progress(self) {
         if let Self::Terminal = self {
-            out("\r\x1b[2K");
+            print_text("\r\x1b[2K");
         }
     }
 
@@ -83,8 +83,8 @@ impl Printer {
     pub(crate) fn summary(self, text: &str, object: &Value) {
         self.clear_progress();
         match self {
-            Self::Json => out(&format!("{object}\n")),
-            Self::Plain | Self::Terminal => out(&format!("\n{text}\n")),
+            Self::Json => print_text(&format!("{object}\n")),
+            Self::Plain | Self::Terminal => print_text(&format!("\n{text}\n")),
         }
     }
 }

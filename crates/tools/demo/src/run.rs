@@ -1,17 +1,15 @@
 //! The entry point: starts the cluster, runs the chosen scenario and stops the cluster.
 
 use anyhow::{anyhow, bail};
-use swimlet_member::activity::Subscriber;
-use swimlet_process::os::{descriptor_limit, raise_descriptor_limit};
-use swimlet_process::supervisor::Shutdown;
+use swimlet_member::Subscriber;
+use swimlet_process::{Shutdown, descriptor_limit, raise_descriptor_limit};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::Options;
 use super::cluster::DemoCluster;
 use super::printer::Printer;
 use super::runner::Runner;
-use super::scenario::Scenario;
+use super::{Options, crash};
 
 /// The capacity of the queue of member notifications. Forming a mesh of 100 nodes produces a few
 /// thousand. An overflow only omits lines from the output.
@@ -29,8 +27,7 @@ pub async fn run(options: Options) -> anyhow::Result<()> {
     let (sender, notifications) = mpsc::channel(NOTIFICATIONS_MAX);
     let printer = Printer::new(options.json);
     let started = Instant::now();
-    let fencing = options.scenario == Some(Scenario::Failover);
-    let starting = DemoCluster::start(options.nodes, fencing, Subscriber::new(sender));
+    let starting = DemoCluster::start(options.nodes, options.scenario, Subscriber::new(sender));
     let cluster = tokio::select! {
         cluster = starting => cluster?,
         signal = shutdown.signalled() => bail!("interrupted by {signal}"),
@@ -40,7 +37,7 @@ pub async fn run(options: Options) -> anyhow::Result<()> {
         runner.start(&cluster).await?;
         match options.scenario {
             Some(scenario) => scenario.run(&mut runner, &cluster).await,
-            None => runner.crash_and_recover(&cluster).await,
+            None => crash::run(&mut runner, &cluster, options.kill).await,
         }
     };
     let result = tokio::select! {

@@ -1,5 +1,4 @@
-//! Narrates a running demo: waits for the mesh to form, and by default crashes nodes, waits until
-//! they are marked and restores them.
+//! Narrates a running demo: waits for the mesh to form, and prints what the members do about a crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,20 +6,17 @@ use std::time::Duration;
 use anyhow::bail;
 use kube::Client;
 use serde_json::json;
+use swimlet_judge::{Profile, Verdict};
 use swimlet_mesh::Event as MeshEvent;
-use swimlet_protocol::MemberKey;
-use swimlet_protocol::frame::Finding;
-use swimlet_verdict::{Profile, Verdict};
+use swimlet_protocol::{Finding, MemberKey};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
 use super::Options;
 use super::cluster::DemoCluster;
-use super::printer::{Printer, Tone, format_names, format_seconds, millis};
-use super::snapshot::{self, Snapshot};
-use swimlet_member::activity::{Activity, Notification};
+use super::printer::{Printer, Tone, millis};
+use swimlet_member::{Activity, Notification};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The interval while the mesh forms, which needs the CPU.
 const FORM_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The timeout for forming the mesh, electing a leader and building the baseline. On a busy machine
@@ -28,10 +24,6 @@ const FORM_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// because they all share this process.
 const FORM_TIMEOUT: Duration = Duration::from_secs(180);
 const FORM_TIMEOUT_PER_NODE: Duration = Duration::from_millis(500);
-/// The timeout for marking the crashed nodes and their pods.
-const MARK_TIMEOUT: Duration = Duration::from_secs(30);
-/// The timeout for the restored nodes to become Ready.
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(20);
 /// The maximum number of failure reports printed per node, each from a different observer.
 const REPORTS_PRINTED_MAX: usize = 3;
 
@@ -59,13 +51,6 @@ struct History {
     led_since: Option<Instant>,
 }
 
-/// Each node's time from the crash to each step.
-#[derive(Default)]
-struct Times {
-    unknown: BTreeMap<String, Duration>,
-    pods_not_ready: BTreeMap<String, Duration>,
-}
-
 impl Runner {
     pub(super) fn new(
         options: Options,
@@ -78,7 +63,7 @@ impl Runner {
             options,
             printer,
             started,
-            client: cluster.standin.client()?,
+            client: cluster.fake_api.client()?,
             notifications,
             history: History::default(),
             names: cluster.names.clone(),
@@ -88,40 +73,25 @@ impl Runner {
     /// Describes the cluster, and waits until it is ready for a fault.
     pub(super) async fn start(&mut self, cluster: &DemoCluster) -> anyhow::Result<()> {
         let nodes = self.options.nodes;
+        let settings = match self.options.scenario {
+            Some(_) => "; nodeMarkDelay=0s, to be brief",
+            None => "",
+        };
         self.print(
             Tone::Neutral,
             "start",
             &format!(
-                "{nodes} nodes in 3 zones, each with an agent; 3 aggregators; one fake API server"
+                "{nodes} nodes in 3 zones, each with an agent; 3 aggregators; one fake API server{settings}"
             ),
             json!({ "nodes": nodes }),
         );
         self.wait_until_ready(cluster).await
     }
 
-    /// The default demo: crashes `--kill` nodes, waits until they are marked, and restores them.
-    pub(super) async fn crash_and_recover(&mut self, cluster: &DemoCluster) -> anyhow::Result<()> {
-        let kill = self.options.kill;
-        let victims: Vec<_> = cluster.nodes.iter().rev().take(kill.into()).collect();
-        let names: Vec<_> = victims.iter().map(|node| node.name.to_string()).collect();
-        for victim in &victims {
-            victim.crash().await?;
-            self.history.killed.insert(victim.key);
-        }
+    /// Records that these agents' nodes have just crashed, so that their detection is narrated.
+    pub(super) fn record_crash(&mut self, agents: impl Iterator<Item = MemberKey>) {
+        self.history.killed.extend(agents);
         self.history.killed_at = Some(Instant::now());
-        let text = format!("{} crashes", names.join(", "));
-        self.print(Tone::Bad, "killed", &text, json!({ "killed": names }));
-        let times = self.wait_until_marked(&names).await?;
-        for victim in &victims {
-            victim.recover().await?;
-        }
-        let text = format!(
-            "{} is powered on again; only its kubelet can set Ready=True",
-            names.join(", ")
-        );
-        self.print(Tone::Neutral, "returned", &text, json!({ "nodes": names }));
-        self.wait_until_recovered(&names).await?;
-        self.summarize(cluster, &names, &times)
     }
 
     /// Waits until the aggregators know every member and have reached every kubelet, and the leader
@@ -178,119 +148,8 @@ impl Runner {
         since.elapsed() >= Profile::Default.detection()
     }
 
-    async fn wait_until_marked(&mut self, names: &[String]) -> anyhow::Result<Times> {
-        let mut times = Times::default();
-        let deadline = Instant::now() + MARK_TIMEOUT;
-        while times.pods_not_ready.len() < names.len() {
-            self.print_notifications();
-            let snapshot = Snapshot::read(&self.client).await?;
-            for name in names {
-                let since = self.since_kill();
-                if snapshot.status(name) == "Unknown" && !times.unknown.contains_key(name) {
-                    times.unknown.insert(name.clone(), since);
-                    let text = format!("{name} is Ready=Unknown, {}", snapshot.reason(name));
-                    let fields = json!({ "node": name, "reason": snapshot.reason(name), "since_kill_ms": millis(since) });
-                    self.print(Tone::Good, "unknown", &text, fields);
-                }
-                if times.unknown.contains_key(name)
-                    && !snapshot.serving.contains(name)
-                    && !times.pods_not_ready.contains_key(name)
-                {
-                    times.pods_not_ready.insert(name.clone(), since);
-                    let text = format!("the pods on {name} are NotReady and leave their Services");
-                    let fields = json!({ "node": name, "since_kill_ms": millis(since) });
-                    self.print(Tone::Good, "pods_not_ready", &text, fields);
-                }
-            }
-            if Instant::now() > deadline {
-                bail!(
-                    "only {} of {} crashed nodes were marked within {MARK_TIMEOUT:?}",
-                    times.unknown.len(),
-                    names.len()
-                );
-            }
-            self.progress(&format!(
-                "{} since the crash",
-                format_seconds(self.since_kill())
-            ));
-            sleep(POLL_INTERVAL).await;
-        }
-        Ok(times)
-    }
-
-    async fn wait_until_recovered(&mut self, names: &[String]) -> anyhow::Result<()> {
-        let deadline = Instant::now() + RECOVERY_TIMEOUT;
-        let mut recovered = BTreeSet::new();
-        while recovered.len() < names.len() {
-            self.print_notifications();
-            let snapshot = Snapshot::read(&self.client).await?;
-            for name in names {
-                let is_recovered =
-                    snapshot.status(name) == "True" && snapshot.serving.contains(name);
-                if is_recovered && recovered.insert(name.clone()) {
-                    let text = format!("the kubelet reports {name} and its pods Ready again");
-                    self.print(Tone::Good, "ready_again", &text, json!({ "node": name }));
-                }
-            }
-            if Instant::now() > deadline {
-                bail!("the crashed nodes did not recover within {RECOVERY_TIMEOUT:?}");
-            }
-            self.progress("waiting for the kubelet");
-            sleep(POLL_INTERVAL).await;
-        }
-        Ok(())
-    }
-
-    fn summarize(
-        &self,
-        cluster: &DemoCluster,
-        names: &[String],
-        times: &Times,
-    ) -> anyhow::Result<()> {
-        let marked = snapshot::marked_nodes(&cluster.standin);
-        let killed: BTreeSet<_> = names.iter().cloned().collect();
-        let false_positives = marked.difference(&killed).count();
-        let in_order = |times: &BTreeMap<String, Duration>| -> Vec<_> {
-            names
-                .iter()
-                .filter_map(|name| times.get(name))
-                .map(|d| millis(*d))
-                .collect()
-        };
-        let (unknown, pods) = (in_order(&times.unknown), in_order(&times.pods_not_ready));
-        let object = json!({
-            "event": "summary",
-            "nodes": self.options.nodes,
-            "killed": names,
-            "unknown_ms": unknown,
-            "pods_not_ready_ms": pods,
-            "false_writes": false_positives,
-        });
-        let slowest = |ms: &[u64]| {
-            format_seconds(Duration::from_millis(ms.iter().copied().max().unwrap_or(0)))
-        };
-        let text = format!(
-            "{} of {} nodes crashed. Ready=Unknown after {}, pods NotReady after {}; false \
-             positives: {false_positives}.\nKubernetes alone takes 40 to 60 s, with every node \
-             renewing a Lease every 10 s.\n",
-            names.len(),
-            self.options.nodes,
-            slowest(&unknown),
-            slowest(&pods),
-        );
-        self.print_summary(&text, &object);
-        if false_positives > 0 || marked != killed {
-            bail!(
-                "marked nodes: {}; crashed nodes: {}",
-                format_names(&marked),
-                format_names(&killed)
-            );
-        }
-        Ok(())
-    }
-
     /// Prints the members' notifications since the last call.
-    fn print_notifications(&mut self) {
+    pub(super) fn print_notifications(&mut self) {
         while let Ok(Notification { by, what }) = self.notifications.try_recv() {
             match what {
                 Activity::Leads(true) if self.history.leaders.insert(by) => {
@@ -315,6 +174,7 @@ impl Runner {
                         .iter()
                         .find(|(_, name)| **name == node)
                         .map(|(key, _)| *key);
+                    let key = key.filter(|key| self.is_victim(*key));
                     let is_first = key.is_some_and(|key| self.history.decided.insert(key));
                     if decision.verdict == Verdict::Unreachable && is_first {
                         let text = format!(
@@ -391,7 +251,7 @@ impl Runner {
             .unwrap_or_else(|| "an unknown member".to_owned())
     }
 
-    fn since_kill(&self) -> Duration {
+    pub(super) fn since_kill(&self) -> Duration {
         self.history
             .killed_at
             .map_or(Duration::ZERO, |at| at.elapsed())

@@ -7,8 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use clap::ValueEnum;
 use serde_json::json;
-use swimlet_verdict::Verdict;
-use swimlet_verdict::constants::DAMPING_FROM;
+use swimlet_judge::{DAMPING_FROM, Verdict};
 
 use super::cluster::{DemoCluster, DemoNode};
 use super::failover;

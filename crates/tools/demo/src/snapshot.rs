@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::api::events::v1::Event;
 use kube::api::{Api, ListParams};
 use kube::{Client, ResourceExt};
-use swimlet_standin::{Standin, Verb};
+use swimlet_fake_api::{FakeApi, Verb};
 
 /// The readiness of Nodes and Pods at one moment.
 #[derive(Debug, Default)]
@@ -16,6 +16,8 @@ pub(crate) struct Snapshot {
     pub(crate) nodes: BTreeMap<String, (String, String)>,
     /// Nodes with at least one Ready pod.
     pub(crate) serving: BTreeSet<String>,
+    /// Nodes whose pod of the ReplicaSet `web` is Ready.
+    pub(crate) replicas: BTreeSet<String>,
 }
 
 impl Snapshot {
@@ -36,7 +38,9 @@ impl Snapshot {
             }
         }
         for pod in pods.context("cannot list Pods on the fake API server")? {
+            let is_replica = pod.name_any().starts_with("web-");
             if let (true, Some(node)) = (is_ready(&pod), pod.spec.and_then(|s| s.node_name)) {
+                snapshot.replicas.extend(is_replica.then(|| node.clone()));
                 snapshot.serving.insert(node);
             }
         }
@@ -90,8 +94,8 @@ pub(crate) async fn events(client: &Client) -> anyhow::Result<Vec<EventSummary>>
 }
 
 /// Returns the Nodes that a client other than a kubelet has patched, according to the request log.
-pub(crate) fn marked_nodes(standin: &Standin) -> BTreeSet<String> {
-    let patches = standin.requests().into_iter().filter(|request| {
+pub(crate) fn marked_nodes(fake_api: &FakeApi) -> BTreeSet<String> {
+    let patches = fake_api.requests().into_iter().filter(|request| {
         request.verb == Verb::Patch
             && request.resource == "nodes"
             && !request.user_agent.starts_with("kubelet/")

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use aya::maps::{HashMap, Map, MapData};
-use swimlet_cleaner::hooks::DataPlane;
+use swimlet_cleaner::DataPlane;
 
 use super::*;
 

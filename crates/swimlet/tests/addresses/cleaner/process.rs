@@ -7,13 +7,13 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use swimlet_cleaner::{Failure, GROUP, Ledger, NodeState, Outage, serve};
-use swimlet_member::certificate::CertificateFile;
+use swimlet_member::CertificateFile;
+use swimlet_process::{Clock, catalogue::cleaner::ADDRESSES, catalogue::cleaner::SWEEPS};
 use swimlet_protocol::Identity;
 use swimlet_rig::{eventually, http_get, metric};
-use swimlet_telemetry::Clock;
-use swimlet_telemetry::catalogue::cleaner::{ADDRESSES, SWEEPS};
-use swimlet_transport::ca::Authority;
-use swimlet_transport::{Config, Credentials, Event, OpaqueEvent, OpaqueReceiver, Transport};
+use swimlet_transport::{
+    Authority, Config, Credentials, Event, OpaqueEvent, OpaqueReceiver, Transport,
+};
 
 use super::{DEAD, Lab, Pair, TO_DEAD_POD, assert_works, connect, was_aborted};
 use crate::agents::DAY;

@@ -13,7 +13,7 @@ const LIBRARY: &str = concat!(
 );
 
 async fn create_empty_ca(place: &Place) {
-    let (client, params) = (place.standin.client().unwrap(), PostParams::default());
+    let (client, params) = (place.fake_api.client().unwrap(), PostParams::default());
     let empty = json!({"metadata": {"name": "swimlet-ca"}});
     let (secret, bundle) = (from_value(empty.clone()), from_value(empty));
     let secrets = Api::<Secret>::namespaced(client.clone(), NAMESPACE);

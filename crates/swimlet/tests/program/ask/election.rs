@@ -1,7 +1,7 @@
 //! `doctor` says why no aggregator can lead.
 
 use k8s_openapi::api::core::v1::ServiceAccount;
-use swimlet_standin::Verb;
+use swimlet_fake_api::Verb;
 
 use super::endpoints::check;
 use super::*;
@@ -27,12 +27,12 @@ async fn doctor_quotes_the_elections_error_and_gives_its_cure() {
         (500, "etcdserver: mvcc: database space exceeded", "etcdctl"),
     ] {
         let answer = Answer::status(code.try_into().unwrap(), "", error);
-        place.standin.clear_answers();
-        place.standin.answer_all(writes.clone(), answer);
+        place.fake_api.clear_answers();
+        place.fake_api.answer_all(writes.clone(), answer);
         until_reported(&place, error, cure);
     }
 
-    let accounts = Api::<ServiceAccount>::namespaced(place.standin.client().unwrap(), NAMESPACE);
+    let accounts = Api::<ServiceAccount>::namespaced(place.fake_api.client().unwrap(), NAMESPACE);
     let request = json!({"metadata": {}, "spec": {"audiences": ["swimlet"]}});
     let (params, request) = (
         PostParams::default(),
@@ -43,7 +43,7 @@ async fn doctor_quotes_the_elections_error_and_gives_its_cure() {
         "swimlet-token: {}\r\n",
         granted.await.unwrap().status.unwrap().token
     );
-    place.standin.clear_answers();
+    place.fake_api.clear_answers();
     place.until("the error to clear", |place| {
         raw(&place.address, "/v1/election", &header).ends_with(r#"{"error":null}"#)
     });
@@ -58,7 +58,7 @@ async fn doctor_advises_a_restart_if_the_aggregators_token_is_invalid() {
         Matcher::any().verb(Verb::Update),
         Matcher::any().resource("tokenreviews"),
     ] {
-        place.standin.answer_all(requests, Answer::unauthorized());
+        place.fake_api.answer_all(requests, Answer::unauthorized());
     }
     let error = "verify the token: the API server rejected the credentials: Unauthorized";
     until_reported(&place, error, "rollout restart deployment,daemonset");

@@ -11,7 +11,7 @@ use super::*;
 /// Starts an enforcing leader, whose predecessor marked the control-plane Node "dead" but not its pod.
 async fn leader_after_a_failure(test: u8, flags: &[&str]) -> Place {
     let mut place = Place::new(test).await;
-    let (client, params) = (place.standin.client().unwrap(), PostParams::default());
+    let (client, params) = (place.fake_api.client().unwrap(), PostParams::default());
     let mut endpoints = Vec::new();
     for (name, status, reason) in [
         ("dead", "Unknown", "NodeUnreachableFromPeers"),
@@ -87,9 +87,9 @@ async fn endpoints_are_marked_by_default_and_doctor_reports_missing_permissions(
     ] {
         let review = json!({"spec": {}, "status": {"allowed": allowed}});
         let reviews = Matcher::any().resource("selfsubjectaccessreviews");
-        place.standin.clear_answers();
+        place.fake_api.clear_answers();
         place
-            .standin
+            .fake_api
             .answer_all(reviews, Answer::json(StatusCode::CREATED, &review));
         let found = check(&place, "endpoints");
         assert_eq!(found["health"], health, "{found:#}");
@@ -108,11 +108,11 @@ async fn with_the_setting_off_no_slice_is_read_and_doctor_has_no_check() {
     assert_eq!(check(&place, "endpoints"), Value::Null);
     let reads = Matcher::any()
         .resource("endpointslices")
-        .verb(swimlet_standin::Verb::List);
+        .verb(swimlet_fake_api::Verb::List);
     let reads = reads.namespace("default");
     assert!(
         !place
-            .standin
+            .fake_api
             .requests()
             .iter()
             .any(|request| reads.matches(request))

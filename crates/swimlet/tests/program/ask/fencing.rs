@@ -8,17 +8,17 @@ use super::*;
 #[tokio::test(flavor = "multi_thread")]
 async fn the_commands_show_fences_and_name_a_missing_permission() {
     let mut place = Place::new(9).await;
-    let standin = &place.standin;
+    let fake_api = &place.fake_api;
     let taint = |value| json!({ "key": "node.kubernetes.io/out-of-service", "value": value, "effect": "NoSchedule" });
-    let nodes = Api::<Node>::all(standin.client().unwrap());
+    let nodes = Api::<Node>::all(fake_api.client().unwrap());
     for (name, value) in [("node-1", "swimlet"), ("node-2", "nodeshutdown")] {
         let node = json!({ "metadata": { "name": name }, "spec": { "taints": [taint(value)] } });
         let node = serde_json::from_value(node).unwrap();
         nodes.create(&PostParams::default(), &node).await.unwrap();
     }
     let policy = json!({ "nodeSelector": {}, "mode": "Enforce", "fencing": {} });
-    create(standin, "NodeLivenessPolicy", "db", policy).await;
-    stalled_fence(standin, "node-1", "no answer\u{1b}[2J").await;
+    create(fake_api, "NodeLivenessPolicy", "db", policy).await;
+    stalled_fence(fake_api, "node-1", "no answer\u{1b}[2J").await;
     place.start_aggregator().await;
 
     let page = words(&place.ask(&["status"]));
@@ -41,7 +41,7 @@ async fn the_commands_show_fences_and_name_a_missing_permission() {
     }
 
     let lists = Matcher::any().resource("nodefences");
-    place.standin.answer_all(lists, Answer::forbidden("no"));
+    place.fake_api.answer_all(lists, Answer::forbidden("no"));
     for command in [&["status"][..], &["explain", "node-1"], &["doctor"]] {
         let page = words(&place.ask(command));
         let is_named = page.contains("not allowed to") && page.contains("list nodefences.");

@@ -16,12 +16,12 @@ fn prints(place: &Place, command: &str, part: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_record_is_reported_and_kept_until_it_is_deleted() {
     let mut place = Place::new(40).await;
-    let client = place.standin.client().unwrap();
+    let client = place.fake_api.client().unwrap();
     let maps = Api::<ConfigMap>::namespaced(client.clone(), NAMESPACE);
     let damaged = json!({ "metadata": { "name": NAME }, "data": { "v1.json": "{\"days\":" } });
     let damaged = serde_json::from_value(damaged).unwrap();
     let damaged = maps.create(&PostParams::default(), &damaged).await.unwrap();
-    let kubelet = place.standin.kubelet(KubeletSpec::new("node-1")).await;
+    let kubelet = place.fake_api.kubelet(KubeletSpec::new("node-1")).await;
     place.start_aggregator().await;
     prints(&place, "doctor", "swimlet-history: it is damaged");
 
@@ -57,7 +57,7 @@ async fn a_damaged_record_is_reported_and_kept_until_it_is_deleted() {
 async fn without_the_permission_the_aggregator_is_ready_and_doctor_says_what_is_lost() {
     let mut place = Place::new(41).await;
     let record = Matcher::any().name(NAME);
-    place.standin.answer_all(record, Answer::forbidden("no"));
+    place.fake_api.answer_all(record, Answer::forbidden("no"));
     assert_eq!(place.ask(&["history"]).status.code(), Some(1));
     place.start_aggregator().await;
     let finding = "warning history: the leader cannot use the ConfigMap swimlet-history: \
@@ -74,7 +74,7 @@ async fn without_the_permission_the_aggregator_is_ready_and_doctor_says_what_is_
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_restores_the_record_before_it_exits() {
     let mut place = Place::new(42).await;
-    let maps = Api::<ConfigMap>::namespaced(place.standin.client().unwrap(), NAMESPACE);
+    let maps = Api::<ConfigMap>::namespaced(place.fake_api.client().unwrap(), NAMESPACE);
     let record = json!({ "until_ms": 1, "incidents": [{ "node": "node-7", "outcome": "brief" }] });
     let map = json!({ "metadata": { "name": NAME }, "data": { "v1.json": record.to_string() } });
     let map = serde_json::from_value(map).unwrap();

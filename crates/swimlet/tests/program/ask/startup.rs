@@ -1,25 +1,21 @@
 //! A query that arrives while the aggregator starts, as `doctor` does straight after `helm install`.
 
-use std::io::{BufRead, BufReader};
-
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 
 use super::*;
 
-/// Sends a request on a connection that stays open, and returns the response's head in lower case.
-fn head(connection: &mut BufReader<TcpStream>, path: &str) -> String {
-    let request = format!("HEAD {path} HTTP/1.1\r\nHost: a\r\n\r\n");
-    connection.get_mut().write_all(request.as_bytes()).unwrap();
-    let mut head = String::new();
-    while !head.ends_with("\r\n\r\n") {
-        assert_ne!(connection.read_line(&mut head).unwrap(), 0, "closed");
-    }
-    head.to_lowercase()
+/// Returns the head of the response in lower case. It reads until the aggregator closes the connection,
+/// so the API server cannot keep one from the time of the start.
+fn head(place: &Place, path: &str) -> String {
+    let mut connection = TcpStream::connect((place.address.as_str(), 10_273)).unwrap();
+    write!(connection, "HEAD {path} HTTP/1.1\r\nHost: a\r\n\r\n").unwrap();
+    let head = std::io::read_to_string(connection).unwrap().to_lowercase();
+    assert!(head.contains("connection: close"), "{head}");
+    head
 }
 
-/// The API server keeps such a connection for as long as commands follow each other.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_connection_from_before_the_certificate_serves_v1_afterwards() {
+async fn v1_is_unavailable_until_the_aggregator_has_its_certificate() {
     let mut place = Place::new(43).await;
     let mut command = swimlet(place.folder.path());
     command
@@ -36,13 +32,11 @@ async fn a_connection_from_before_the_certificate_serves_v1_afterwards() {
     place.until("the aggregator to say that it starts", |place| {
         words(&place.ask(&["status"])).contains("the aggregator is starting")
     });
-    let connection = TcpStream::connect((place.address.as_str(), 10_273)).unwrap();
-    let connection = &mut BufReader::new(connection);
-    assert!(head(connection, "/livez").starts_with("http/1.1 200"));
-    assert!(head(connection, "/v1/status").starts_with("http/1.1 503"));
+    assert!(head(&place, "/livez").starts_with("http/1.1 200"));
+    assert!(head(&place, "/v1/status").starts_with("http/1.1 503"));
 
     // The aggregator has been waiting for these two, in which it stores its CA.
-    let (client, params) = (place.standin.client().unwrap(), PostParams::default());
+    let (client, params) = (place.fake_api.client().unwrap(), PostParams::default());
     let empty = json!({ "metadata": { "name": "swimlet-ca" } });
     let bundle: ConfigMap = serde_json::from_value(empty.clone()).unwrap();
     let bundles: Api<ConfigMap> = Api::namespaced(client.clone(), NAMESPACE);
@@ -53,6 +47,6 @@ async fn a_connection_from_before_the_certificate_serves_v1_afterwards() {
     place.until("the aggregator to respond", |place| {
         place.ask(&["status"]).status.success()
     });
-    let response = head(connection, "/v1/status");
+    let response = head(&place, "/v1/status");
     assert!(response.starts_with("http/1.1 401"), "{response}");
 }

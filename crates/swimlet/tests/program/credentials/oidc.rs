@@ -81,6 +81,26 @@ async fn an_expired_token_is_refreshed_once_and_saved() {
     assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o640);
 }
 
+#[tokio::test]
+async fn tokens_are_saved_in_an_untidy_kubeconfig() {
+    let station = Workstation::with_oidc(json!({})).await;
+    let text = fs::read_to_string(station.kubeconfig()).unwrap();
+    let text = text.replace("\"contexts\":[", "\"contexts\":[{name: z, context: {}},");
+    let text = text.replace(
+        "\"server\":",
+        "disable-compression: no, disable-compression: yes, \"server\":",
+    );
+    fs::write(station.kubeconfig(), text).unwrap();
+    let (_, text) = station.run(&["status"]).await;
+    assert_eq!(
+        station.servers.seen("authorization"),
+        [bearer(1, FUTURE)],
+        "{text}"
+    );
+    let saved = fs::read_to_string(station.kubeconfig()).unwrap();
+    assert!(saved.contains("disable-compression: true") && saved.contains(&refresh_token(1)));
+}
+
 /// Guards `dashboard`, which outlives its token.
 #[tokio::test]
 async fn concurrent_requests_share_one_refresh_when_the_token_expires_later() {
@@ -179,7 +199,10 @@ async fn a_failed_refresh_names_its_cause_and_changes_nothing() {
     let other = Servers::start().await;
     let other_ca = BASE64_STANDARD.encode(&other.ca);
     for (changes, message) in [
-        (json!({ "refresh-token": "old" }), "used; log in again"),
+        (
+            json!({ "refresh-token": refresh_token(9) }),
+            "used; log in again",
+        ),
         (json!({ "client-secret": "wrong" }), "invalid_client"),
         (json!({ "client-id": null }), "has no client-id"),
         (json!({ CA_DATA: other_ca }), "invalid peer certificate"),

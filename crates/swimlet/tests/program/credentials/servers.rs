@@ -44,6 +44,8 @@ pub(crate) struct Script {
     pub(crate) requests: Vec<HeaderMap>,
     /// A file and its new text, written while the API server handles the next request.
     pub(crate) rewrite: Option<(PathBuf, String)>,
+    /// What the API server returns for any Lease, instead of 404.
+    pub(crate) lease: Option<Value>,
     pub(crate) client_auth: ClientAuth,
     pub(crate) token_endpoint: String,
     /// The expiry of the next ID tokens; later ones expire in [`FUTURE`].
@@ -138,6 +140,10 @@ async fn serve_api(
         failure(StatusCode::FORBIDDEN, message)
     } else if uri.path() == "/version" {
         (StatusCode::OK, Json(json!({ "gitVersion": "v1.37.0" })))
+    } else if let Some(lease) = &script.lease
+        && uri.path().contains("/leases/")
+    {
+        (StatusCode::OK, Json(lease.clone()))
     } else {
         failure(StatusCode::NOT_FOUND, "not found")
     }
@@ -172,7 +178,11 @@ async fn grant(
     if field("grant_type") != Some("refresh_token")
         || field("refresh_token") != Some(&refresh_token(script.refreshes))
     {
-        let error = json!({ "error": "invalid_grant", "error_description": "already used" });
+        let why = format!(
+            "{} is already used",
+            field("refresh_token").unwrap_or_default()
+        );
+        let error = json!({ "error": "invalid_grant", "error_description": why });
         return (StatusCode::BAD_REQUEST, Json(error));
     }
     script.refreshes += 1;

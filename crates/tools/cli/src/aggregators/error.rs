@@ -52,7 +52,7 @@ pub(super) fn of_response(
     from_aggregator: bool,
     proxy_failed: impl FnOnce(String) -> QueryError,
 ) -> QueryError {
-    use ErrorKind::{Failed, Forbidden, Refused, Unavailable, Unreachable};
+    use ErrorKind::{Failed, Forbidden, Refused, Unavailable};
     let message = response.status().unwrap_or_else(|| response.text());
     match (from_aggregator, response.code) {
         (true, 404) => Failed.because(format!("it is too old for /v1/{path}; upgrade it")),
@@ -64,10 +64,6 @@ pub(super) fn of_response(
         (false, 403) if response.status().is_some() => {
             Forbidden.because(format!("the API server forbids proxying to it: {message}"))
         }
-        (false, 404) if response.body.is_empty() => Unreachable.because(
-            "it returned an empty 404, as 0.3.0 does if the API server connected while it \
-             started; run no command for 90 s",
-        ),
         (false, 200 | 403 | 404) => Failed.because(format!(
             "no aggregator of this or the previous version responded: {message}"
         )),

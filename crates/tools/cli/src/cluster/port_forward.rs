@@ -30,7 +30,10 @@ impl Cluster {
         let pods: Api<Pod> = Api::namespaced(self.client.clone(), &self.namespace);
         let exchange = async {
             // The port-forward ends when its stream is dropped.
-            let mut forwarder = pods.portforward(pod, &[port]).await?;
+            let mut forwarder = pods
+                .portforward(pod, &[port])
+                .await
+                .map_err(swimlet_cluster::fault_of)?;
             let stream = forwarder.take_stream(port);
             let stream = stream.ok_or_else(|| transport_fault("the port is not forwarded"))?;
             let handshake = http1::handshake(TokioIo::new(stream)).await;

@@ -26,7 +26,7 @@ impl RedirectFile {
         );
         let name = format!("swimlet-{:016x}.html", random_seed());
         let redirect = Self(std::env::temp_dir().join(name));
-        let mut file = swimlet_process::os::create_private(&redirect.0)
+        let mut file = swimlet_process::create_private(&redirect.0)
             .with_context(|| format!("cannot create {}", redirect.0.display()))?;
         // This command built the URL, so it needs no HTML escaping.
         let page = format!(

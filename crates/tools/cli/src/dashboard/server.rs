@@ -48,6 +48,7 @@ const ASSETS: &[(&str, &str, &str)] = &[
     ("lists.js", SCRIPT, include_str!("page/lists.js")),
     ("network.js", SCRIPT, include_str!("page/network.js")),
     ("node.js", SCRIPT, include_str!("page/node.js")),
+    ("request.js", SCRIPT, include_str!("page/request.js")),
     ("text.js", SCRIPT, include_str!("page/text.js")),
 ];
 

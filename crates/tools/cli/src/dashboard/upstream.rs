@@ -3,24 +3,34 @@
 //! The aggregators are discovered at startup, when the selected one fails or loses the leadership,
 //! and before the token expires.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
+use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::core::v1::Node;
+use kube::api::Api;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use swimlet_cluster::{Fault, Hold};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use crate::aggregators::{Discovery, QUERY_TIMEOUT};
-use crate::cluster::Cluster;
+use crate::cluster::{API_TIMEOUT, Cluster};
 use crate::fencing::{self, Fence};
 use crate::history;
 use crate::network::overview::Overview;
 use crate::status::describe_lease;
+use swimlet_api::v1::NodeReport;
+use swimlet_api::v1::account::Health;
 use swimlet_api::v1::live::Head;
 
 /// An aggregator ends a long poll after 3 s.
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(6);
+/// The limit for a request that only adds to a response, which waits for it.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// The minimum time between two discoveries, however many pages trigger one.
 const DISCOVERY_INTERVAL_MIN: Duration = Duration::from_secs(2);
 /// Half of the token's lifetime.
@@ -34,18 +44,24 @@ pub(super) struct Upstream {
     rediscover: Notify,
 }
 
-/// Why a query failed, with what the API server knows about the aggregators.
+/// Why a query failed.
 #[derive(Debug, Serialize)]
-pub(super) struct UpstreamError {
-    why: String,
-    /// The state of the leader's Lease, in words.
-    leader: String,
-    /// Whether swimlet may be working, because the aggregators could not be queried.
-    unknown: bool,
-    #[serde(rename = "troubles")]
-    errors: Vec<String>,
-    #[serde(rename = "missing_rights")]
-    missing_permissions: Vec<String>,
+#[serde(tag = "state", rename_all = "lowercase")]
+pub(super) enum UpstreamError {
+    /// The API server is slow or fails, or the aggregator runs and did not serve this query.
+    Retrying { why: String },
+    /// The API server responds, and the aggregator has stopped responding since its discovery.
+    Lost,
+    /// The discovery found no aggregator that responds.
+    Unavailable {
+        why: String,
+        /// The state of the leader's Lease, in words.
+        leader: String,
+        /// Whether swimlet may be working, because the aggregators could not be queried.
+        unknown: bool,
+        errors: Vec<String>,
+        missing_permissions: Vec<String>,
+    },
 }
 
 /// The open fences, or why they are not known.
@@ -95,14 +111,31 @@ impl Upstream {
         Ok(body)
     }
 
-    /// Returns the body of `/v1/nodes/NAME`.
+    /// Returns the body of `/v1/nodes/NAME`, with the Node's hold in words as `hold`.
     pub(super) async fn node(&self, name: &str) -> Result<Vec<u8>, UpstreamError> {
-        self.query(&format!("nodes/{name}"), QUERY_TIMEOUT).await
+        let path = format!("nodes/{name}");
+        let (body, hold) = tokio::join!(self.query(&path, QUERY_TIMEOUT), self.hold(name));
+        let body = body?;
+        let (Some(hold), Ok(Value::Object(mut report))) = (hold, serde_json::from_slice(&body))
+        else {
+            return Ok(body);
+        };
+        report.insert("hold".to_owned(), hold.to_string().into());
+        Ok(Value::Object(report).to_string().into_bytes())
+    }
+
+    /// Reads the hold from the Node, because an aggregator does not keep its reason.
+    async fn hold(&self, name: &str) -> Option<Hold> {
+        let nodes = Api::<Node>::all(self.cluster.client.clone());
+        let node = timeout(CHECK_TIMEOUT, nodes.get(name)).await.ok()?.ok()?;
+        Hold::among(&node.metadata.annotations?).filter(|hold| hold.stands(self.cluster.now()))
     }
 
     /// Both networks, from all aggregators.
     pub(super) async fn network(&self) -> Overview {
-        let discovery = self.discovery().await;
+        let mut discovery = Discovery::clone(&*self.discovery().await);
+        let down = self.down_aggregator_nodes(&discovery).await;
+        discovery.attribute_errors_to_down_nodes(&down);
         let overview = Overview::gather(&self.cluster, &discovery).await;
         if !overview.errors.is_empty() {
             // A standby may have been replaced, or may respond again.
@@ -111,12 +144,27 @@ impl Upstream {
         overview
     }
 
+    /// Returns the nodes that are down, among those of the aggregators that do not respond.
+    async fn down_aggregator_nodes(&self, discovery: &Discovery) -> BTreeSet<String> {
+        let pods = discovery.aggregators.iter();
+        let silent = pods.filter(|pod| pod.status.is_none() && !pod.node.is_empty());
+        let queries = silent.map(|pod| async move {
+            let path = format!("nodes/{}", pod.node);
+            let report: NodeReport = discovery.query_best(&self.cluster, &path).await.ok()?;
+            (report.standing?.account?.health == Health::Down).then(|| pod.node.clone())
+        });
+        join_all(queries).await.into_iter().flatten().collect()
+    }
+
     /// The rows and the summary of `swimlet history`.
     pub(super) async fn history(&self) -> Value {
         let (discovery, all) = (self.discovery().await, history::Filter::default());
         match history::Overview::gather(&self.cluster, &discovery, &all).await {
             Ok(overview) => json!({ "rows": overview.rows(), "summary": overview.summary() }),
-            Err(why) => json!({ "summary": [["Unknown", why]] }),
+            Err(why) => match self.api_error().await {
+                Some(why) => json!({ "summary": [["Retrying", why]] }),
+                None => json!({ "summary": [["Unknown", why]] }),
+            },
         }
     }
 
@@ -137,16 +185,50 @@ impl Upstream {
 
     async fn query(&self, path: &str, limit: Duration) -> Result<Vec<u8>, UpstreamError> {
         let discovery = self.discovery().await;
-        let response = discovery.query_best_raw(&self.cluster, path, limit).await;
-        response.map_err(|why| {
-            // Later queries wait for a new discovery instead of retrying a failed aggregator.
-            self.discovery.send_if_modified(|current| {
-                let removed = current.take_if(|current| Arc::ptr_eq(current, &discovery));
-                removed.is_some()
-            });
-            self.rediscover.notify_one();
-            upstream_error(&discovery, why)
-        })
+        // The query's own timeout would blame a firewall, although this aggregator has responded.
+        let response = discovery.query_best_raw(&self.cluster, path, API_TIMEOUT);
+        let why = match timeout(limit, response).await {
+            Ok(Ok(body)) => return Ok(body),
+            Ok(Err(why)) => why,
+            Err(_) => Fault::Timeout(limit).to_string(),
+        };
+        // Later queries wait for a new discovery instead of retrying a failed aggregator.
+        self.discovery.send_if_modified(|current| {
+            let removed = current.take_if(|current| Arc::ptr_eq(current, &discovery));
+            removed.is_some()
+        });
+        self.rediscover.notify_one();
+        Err(self.diagnose(&discovery, why).await)
+    }
+
+    /// Finds out whether a query failed because of the API server or the aggregator.
+    async fn diagnose(&self, discovery: &Discovery, why: String) -> UpstreamError {
+        let status = discovery.query_best_raw(&self.cluster, "status", CHECK_TIMEOUT);
+        match tokio::join!(self.api_error(), status) {
+            (Some(why), _) => UpstreamError::Retrying { why },
+            (None, Ok(_)) => UpstreamError::Retrying { why },
+            (None, Err(_)) if discovery.best_status().is_some() => UpstreamError::Lost,
+            (None, Err(_)) => UpstreamError::Unavailable {
+                why,
+                leader: describe_lease(discovery),
+                unknown: discovery.may_have_leader(),
+                errors: discovery.errors.clone(),
+                missing_permissions: discovery.missing_permissions.clone(),
+            },
+        }
+    }
+
+    /// Reads the Lease, and says why if the API server is slow or fails. `/version` would respond
+    /// even while etcd does not.
+    async fn api_error(&self) -> Option<String> {
+        let leases = Api::<Lease>::namespaced(self.cluster.client.clone(), &self.cluster.namespace);
+        let lease = self.cluster.call(leases.get(&self.cluster.lease));
+        let fault = match timeout(CHECK_TIMEOUT, lease).await {
+            Ok(Ok(_) | Err(Fault::NotFound | Fault::Forbidden { .. })) => return None,
+            Ok(Err(fault)) => fault,
+            Err(_) => Fault::Timeout(CHECK_TIMEOUT),
+        };
+        Some(format!("a request to the API server failed: {fault}"))
     }
 
     async fn discovery(&self) -> Arc<Discovery> {
@@ -158,15 +240,5 @@ impl Upstream {
             // `self` owns the sender, so this cannot fail.
             let _ = receiver.changed().await;
         }
-    }
-}
-
-fn upstream_error(discovery: &Discovery, why: String) -> UpstreamError {
-    UpstreamError {
-        why,
-        leader: describe_lease(discovery),
-        unknown: discovery.may_have_leader(),
-        errors: discovery.errors.clone(),
-        missing_permissions: discovery.missing_permissions.clone(),
     }
 }

@@ -1,20 +1,16 @@
 //! Checks whether admission control can block heartbeat requests: lists the webhooks that match agent
-//! pods, sends one request as a dry run, and reads swimlet's policy for Nodes.
+//! pods, and sends one request as a dry run.
 
 use axum::http::{Request, header};
-use k8s_openapi::api::admissionregistration::v1::{ValidatingAdmissionPolicy, ValidatingWebhook};
+use k8s_openapi::api::admissionregistration::v1::ValidatingWebhook;
 use k8s_openapi::api::core::v1::{Namespace, Pod};
 use kube::ResourceExt;
 use kube::api::{Api, ListParams};
 use serde_json::{Value, json};
-use swimlet_cluster::Fault;
-use swimlet_cluster::heartbeats::{AGENTS, request_patch};
+use swimlet_cluster::{AGENT_SELECTOR, Fault, request_patch};
 
 use crate::cluster::Cluster;
 use crate::webhooks::{self, selects};
-
-/// The admission policy that confines the aggregators' writes to Nodes.
-pub(super) const NODE_POLICY: &str = "swimlet-nodes";
 
 /// The results for one running agent pod.
 #[derive(Debug)]
@@ -23,8 +19,6 @@ pub(super) struct Admission {
     pub(super) pod: String,
     pub(super) webhooks: Result<Vec<Webhook>, Fault>,
     pub(super) dry_run: DryRun,
-    /// Whether [`NODE_POLICY`] predates heartbeat requests through Nodes.
-    pub(super) has_old_node_policy: Result<bool, Fault>,
 }
 
 /// A webhook whose rules and selectors match agent pods.
@@ -57,7 +51,7 @@ impl Admission {
     /// Returns `None` if no agent pod runs.
     pub(super) async fn gather(cluster: &Cluster) -> Result<Option<Self>, Fault> {
         let pods: Api<Pod> = Api::namespaced(cluster.client.clone(), &cluster.namespace);
-        let running = ListParams::default().labels(AGENTS);
+        let running = ListParams::default().labels(AGENT_SELECTOR);
         let running = running.fields("status.phase=Running").limit(10);
         let pods = cluster.call(pods.list(&running)).await?.items;
         let not_terminating = |pod: &&Pod| pod.metadata.deletion_timestamp.is_none();
@@ -69,7 +63,6 @@ impl Admission {
             pod: format!("{}/{}", cluster.namespace, pod.name_any()),
             webhooks,
             dry_run,
-            has_old_node_policy: has_old_node_policy(cluster).await,
         }))
     }
 }
@@ -122,15 +115,6 @@ async fn dry_run(cluster: &Cluster, pod: &Pod) -> DryRun {
         }
         Err(fault) => DryRun::Failed(fault),
     }
-}
-
-async fn has_old_node_policy(cluster: &Cluster) -> Result<bool, Fault> {
-    let policies: Api<ValidatingAdmissionPolicy> = Api::all(cluster.client.clone());
-    let policy = cluster.call(policies.get_opt(NODE_POLICY)).await?;
-    Ok(policy.and_then(|policy| policy.spec).is_some_and(|spec| {
-        let mut variables = spec.variables.iter().flatten();
-        !variables.any(|variable| variable.name == "isHeartbeatRequest")
-    }))
 }
 
 async fn webhooks(cluster: &Cluster, pod: &Pod) -> Result<Vec<Webhook>, Fault> {

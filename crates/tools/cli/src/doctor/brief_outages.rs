@@ -4,20 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use indicatif::ProgressBar;
 use swimlet_api::v1;
-use swimlet_cluster::Fault;
-use swimlet_cluster::writes::pods::{PodSelectors, WAIT_FOR_NODE_ANNOTATION, waits_for_node};
-use swimlet_policy::{NodeLivenessPolicy, resolve};
+use swimlet_cluster::{Fault, PodSelectors, WAIT_FOR_NODE_ANNOTATION, waits_for_node};
+use swimlet_judge::DEFAULT_NODE_MARK_DELAY;
+use swimlet_policy::NodeLivenessPolicy;
+use swimlet_policy::resolve;
 
 use super::kueue::Kueue;
 use crate::aggregators::{Discovery, QUERY_TIMEOUT, node_mark_delay, pod_selectors};
 use crate::cluster::Cluster;
-use crate::enforcement::all_are_enforced;
+use crate::enforcement::{all_are_enforced, shortest_delay};
 use crate::fencing::list;
 use crate::objects::{Metadata, Node, Pod, TOLERATION_MIN_S};
 use crate::pagination;
 
 /// The recommended delay. Kubernetes alone never marks a Node sooner.
-pub(super) const DELAY_S: u64 = 40;
+pub(super) const DELAY_S: u64 = DEFAULT_NODE_MARK_DELAY.as_secs();
 /// Pods that a finding names.
 const NAMED_MAX: usize = 10;
 /// The role labels of CloudNativePG, and of EDB's edition of it.
@@ -35,7 +36,7 @@ pub(super) struct BriefOutages {
     pub(super) evicted: Sample,
     /// Longhorn's managers, and its servers of shared volumes.
     pub(super) longhorn: Sample,
-    /// CloudNativePG's instances that no selector covers, unless their annotation decides the matter.
+    /// CloudNativePG's instances that neither a delay nor a selector covers, unless they are exempt.
     pub(super) postgres: Sample,
     /// Kueue's controller, if it may replace nodes that lack the delay.
     pub(super) kueue: Option<String>,
@@ -53,42 +54,47 @@ pub(super) struct Sample {
 
 /// Which nodes have the recommended delay.
 pub(super) enum Delays {
-    /// All or none, by the aggregator's setting.
-    BySetting(bool),
+    All,
+    None,
     ByPolicy(BTreeSet<String>),
 }
 
 impl Delays {
+    /// Without a status, the default applies.
     pub(super) async fn gather(cluster: &Cluster, status: Option<&v1::Status>) -> Self {
-        let Some(status) = status else {
-            return Self::BySetting(false);
+        let Some(status) = status.filter(|status| has_short_delay(status)) else {
+            return Self::All;
         };
         let by_policy = delayed_nodes(cluster, status).await;
-        by_policy.map_or(Self::BySetting(is_delayed(status)), Self::ByPolicy)
+        by_policy.map_or(Self::None, Self::ByPolicy)
     }
 
     /// A pod that is not scheduled has no node, and no policy counts against it.
     pub(super) fn cover(&self, node: &str) -> bool {
         match self {
-            Self::BySetting(is_delayed) => *is_delayed,
+            Self::All => true,
+            Self::None => false,
             Self::ByPolicy(nodes) => node.is_empty() || nodes.contains(node),
         }
     }
 
     fn cover_any(&self) -> bool {
         match self {
-            Self::BySetting(is_delayed) => *is_delayed,
+            Self::All => true,
+            Self::None => false,
             Self::ByPolicy(nodes) => !nodes.is_empty(),
         }
     }
 }
 
 impl BriefOutages {
-    /// Returns `None` if there is nothing to report. Unless all pods are needed, it reads only those
-    /// of CloudNativePG, and only if the selectors may miss them.
+    /// Returns `None` if there is nothing to report, and reads no pod unless some delay is short.
+    ///
+    /// Reading all pods is worth its cost only while nodes are still observed. Afterwards it reads only
+    /// those of CloudNativePG, and only if the selectors may miss them.
     pub(super) async fn gather(cluster: &Cluster, discovery: &Discovery) -> Option<Self> {
-        let (needs_all, status) = (needs_all_pods(discovery), discovery.best_status());
-        let selectors = status.map_or_else(PodSelectors::shipped, pod_selectors);
+        let status = (discovery.best_status()).filter(|status| has_short_delay(status))?;
+        let (needs_all, selectors) = (!all_are_enforced(status), pod_selectors(status));
         let mut uncovered = Vec::from(POSTGRES_ROLES);
         uncovered.retain(|&role| {
             let instance = [(role.to_owned(), POSTGRES_INSTANCE.to_owned())].into();
@@ -97,7 +103,7 @@ impl BriefOutages {
         if !needs_all && uncovered.is_empty() {
             return None;
         }
-        let delays = Delays::gather(cluster, status).await;
+        let delays = Delays::gather(cluster, Some(status)).await;
         let (mut outages, mut kueue) = (Self::default(), Kueue::default());
         let mut add = |pod: Pod| {
             let is_delayed = delays.cover(&pod.spec.node_name);
@@ -135,18 +141,15 @@ impl BriefOutages {
     ) {
         self.pods += 1;
         let annotations = &metadata.annotations;
-        if selectors.delays_node(&metadata.labels, annotations) {
+        if is_delayed || selectors.delays_node(&metadata.labels, annotations) {
             return;
         }
         // `false` is the user's decision, and any other value takes effect only with a delay.
-        let is_decided_by_annotation = annotations.contains_key(WAIT_FOR_NODE_ANNOTATION)
-            && (is_delayed || !waits_for_node(annotations));
+        let is_exempt =
+            annotations.contains_key(WAIT_FOR_NODE_ANNOTATION) && !waits_for_node(annotations);
         let is_instance = |role| metadata.label(role) == POSTGRES_INSTANCE;
-        if POSTGRES_ROLES.into_iter().any(is_instance) && !is_decided_by_annotation {
+        if POSTGRES_ROLES.into_iter().any(is_instance) && !is_exempt {
             self.postgres.add(metadata);
-        }
-        if is_delayed {
-            return;
         }
         let is_evicted = spec
             .evicted_after_s()
@@ -196,16 +199,7 @@ impl Sample {
     }
 }
 
-/// Whether reading all pods is worth its cost: before the installation, and while nodes are still
-/// observed without the delay. Aggregators that do not respond are more urgent.
-pub(super) fn needs_all_pods(discovery: &Discovery) -> bool {
-    match discovery.best_status() {
-        Some(status) => !all_are_enforced(status) && !is_delayed(status),
-        None => discovery.aggregators.is_empty(),
-    }
-}
-
-/// Whether the aggregator's setting has the recommended delay, or a longer one.
-fn is_delayed(status: &v1::Status) -> bool {
-    node_mark_delay(status).is_some_and(|(_, delay)| delay.as_secs() >= DELAY_S)
+/// Whether the setting or a policy has less than the recommended delay.
+fn has_short_delay(status: &v1::Status) -> bool {
+    shortest_delay(status).as_secs() < DELAY_S
 }

@@ -20,6 +20,7 @@ mod pods;
 mod policies;
 mod proof;
 mod regime;
+mod replicas;
 mod reverts;
 mod rollouts;
 mod settings;
@@ -32,6 +33,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 
 use self::heartbeats::Heartbeats;
+pub(super) use self::leases::{NO_AGGREGATOR, unmet_requirements};
 use self::writes::{holds, pause_and_breakers};
 use super::facts::Facts;
 use super::nodes::NodeFacts;
@@ -55,8 +57,6 @@ const CERTIFICATE_MIN_S: i64 = 24 * 3_600;
 /// A certificate with at most this lifetime has an external issuer, which may renew it just before
 /// it expires.
 const CERTIFICATE_SHORT_S: u64 = 48 * 3_600;
-/// Applying the shipped manifests instead would reset the user's image and cluster ID.
-const APPLY: &str = "kubectl apply -k my-cluster   # your kustomization, or helm upgrade";
 const POSSIBLE_CAUSES: &str = "Possible causes are a node that is down, an agent that does not run, \
     and a firewall that blocks the mesh's ports (by default UDP 10270 and 10271): \
     docs/operate/network-policies.md";
@@ -90,9 +90,11 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
     let heartbeats = Heartbeats::new(facts);
     let overdue = heartbeats::overdue(facts, &heartbeats);
     let Some(status) = facts.discovery.best_status() else {
+        checks.extend(backstop::detection(facts, &heartbeats));
+        checks.push(regime::check(facts, &v1::Status::default(), &heartbeats));
+        checks.extend(kubeadm::check(facts, &heartbeats));
         checks.extend(overdue);
         checks.extend((is_installed || facts.agents.is_some()).then(|| agent_pods(facts)));
-        checks.extend(brief_outages::check(facts));
         checks.extend(admission::checks(facts));
         checks.extend(node_webhooks::check(&facts.node_webhooks, &facts.namespace));
         checks.push(Check::unknown(
@@ -114,7 +116,7 @@ fn add_aggregators_view(
     overdue: Option<Check>,
 ) {
     checks.extend([
-        aggregator_permissions(status),
+        aggregator_permissions(facts, status),
         versions(facts),
         agents(facts, status),
         same_nodes(facts, status),
@@ -133,12 +135,12 @@ fn add_aggregators_view(
     // Neither a node that is down nor a late mark is a reason to stay in observe mode.
     let allows_enforce = |check: &Check| match check.name {
         NODES => check.health != Health::Unknown,
-        cpu::NAME => true,
+        cpu::NAME | settings::HELM => true,
         _ => check.health == Health::Ok,
     };
     let may_enforce = checks.iter().all(allows_enforce);
     // Enforce mode does not depend on these checks, so they do not delay it.
-    checks.extend(backstop::detection(facts, status));
+    checks.extend(backstop::detection(facts, heartbeats));
     checks.extend(backstop::liveness_source(facts, status));
     checks.extend(kubeadm::check(facts, heartbeats));
     checks.extend(overdue);
@@ -146,7 +148,11 @@ fn add_aggregators_view(
     checks.extend(admission::checks(facts));
     checks.extend(node_webhooks::check(&facts.node_webhooks, &facts.namespace));
     checks.extend(proof::checks(facts, status));
-    checks.extend(super::endpoints::check(facts.endpoints.as_ref(), APPLY));
+    checks.extend(super::endpoints::check(
+        facts.endpoints.as_ref(),
+        &facts.apply_command(),
+    ));
+    checks.extend(replicas::check(facts));
     checks.extend(spot::check(facts));
     checks.extend(pod_network::checks(facts));
     checks.extend(cleaners::check(facts));
@@ -233,7 +239,7 @@ fn describe_skew(seconds: i64) -> String {
     format!("{} {direction}", age(seconds.unsigned_abs() * 1_000))
 }
 
-fn aggregator_permissions(status: &v1::Status) -> Check {
+fn aggregator_permissions(facts: &Facts, status: &v1::Status) -> Check {
     let name = "RBAC";
     match &status.edge.missing_rights {
         None => Check::unknown(name, "the aggregator has not checked its permissions yet"),
@@ -242,7 +248,7 @@ fn aggregator_permissions(status: &v1::Status) -> Check {
         }
         Some(missing) => {
             let reason = format!("the aggregators are not allowed to: {}", missing.join("; "));
-            Check::failed(name, reason).next(APPLY)
+            Check::failed(name, reason).next(facts.apply_command())
         }
     }
 }
@@ -470,7 +476,7 @@ fn nodes(facts: &Facts, has_overdue_heartbeats: bool) -> Check {
         .nodes
         .iter()
         .filter(|node| {
-            facts.is_down(&node.name) || is_down(&node.verdict, unknown.contains(node.uid.as_str()))
+            facts.is_down(&node.name) || is_down(node) || unknown.contains(node.uid.as_str())
         })
         .map(|node| node.name.as_str())
         .collect();

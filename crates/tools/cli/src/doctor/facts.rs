@@ -6,8 +6,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::api::Api;
-use swimlet_cluster::Fault;
-use swimlet_cluster::connection::access::Access;
+use swimlet_cluster::{Access, Fault};
 use tokio::time::sleep;
 
 use super::accounts::Accounts;
@@ -56,7 +55,7 @@ pub(super) struct Facts {
     pub(super) down: Option<Down>,
     /// The failed nodes that still have Ready pods, from the leader or else from the API server.
     pub(super) pods_pending: Option<Result<Vec<String>, Fault>>,
-    /// One response for each aggregator. Older releases return an error.
+    /// One response for each aggregator.
     pub(super) reverts: Vec<Result<v1::reverts::Reverts, String>>,
     /// The record of incidents. It is empty if it cannot be read, and the error says why.
     pub(super) history: v1::history::History,
@@ -79,6 +78,8 @@ pub(super) struct Facts {
     pub(super) cleaners: Option<Result<Cleaners, String>>,
     /// `None` if the aggregators do not mark endpoints.
     pub(super) endpoints: Option<Result<v1::endpoints::Endpoints, String>>,
+    /// `None` if no aggregator returned it, as in older releases.
+    pub(super) workload_access: Option<v1::workloads::Workloads>,
     /// What a mark would hurt; `None` if the pods were not read.
     pub(super) brief_outages: Option<BriefOutages>,
     pub(super) status_loops: StatusLoops,
@@ -137,6 +138,7 @@ impl Facts {
             reverts: discovery.query_all(cluster, "reverts").await,
             cleaners: Cleaners::gather(cluster, &discovery).await,
             endpoints: super::endpoints::gather(cluster, &discovery).await,
+            workload_access: discovery.query_best(cluster, "workloads").await.ok(),
             leases: node_leases,
             discovery,
             renewed,
@@ -216,8 +218,24 @@ impl Facts {
         backstop::describe(self.backstop())
     }
 
+    /// The command that restores swimlet's objects. The shipped manifests would reset the user's image
+    /// and cluster ID.
+    pub(super) fn apply_command(&self) -> String {
+        let kustomize = "kubectl apply -k my-cluster   # your kustomization, or helm upgrade";
+        (self.workloads.helm.reapply()).unwrap_or_else(|| kustomize.to_owned())
+    }
+
     pub(super) fn explain_command(&self, node: &str) -> String {
         format!("swimlet explain {node} -n {}", self.namespace)
+    }
+
+    /// Returns `pause` or `resume` with its arguments, for this installation's Lease.
+    pub(super) fn lease_command(&self, command: &str) -> String {
+        let lease = match self.lease_name.as_str() {
+            "swimlet-aggregator" => String::new(),
+            other => format!(" --lease {other}"),
+        };
+        format!("swimlet {command} -n {}{lease}", self.namespace)
     }
 
     /// Whether the aggregators count the node as down.
@@ -246,7 +264,7 @@ async fn discover(
     (
         discovery,
         verdicts.ok(),
-        live.ok().map(Down::from),
+        live.and_then(Down::try_from).ok(),
         brief_outages,
     )
 }

@@ -4,7 +4,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Pod, Taint};
 use kube::api::{Api, ListParams};
 use swimlet_cluster::Fault;
-use swimlet_fence::names::{LEASE, is_fencer_taint};
+use swimlet_fence::{FENCER_LEASE, is_fencer_taint};
 use swimlet_policy::{NodeFence, NodeLivenessPolicy};
 use tokio::time::sleep;
 
@@ -73,7 +73,7 @@ async fn pods(cluster: &Cluster) -> Listed<bool> {
 async fn leader(cluster: &Cluster) -> Result<Option<String>, Unreadable> {
     let leases = Api::<Lease>::namespaced(cluster.client.clone(), &cluster.namespace);
     let read = async || {
-        let lease = cluster.call(leases.get_opt(LEASE)).await?;
+        let lease = cluster.call(leases.get_opt(FENCER_LEASE)).await?;
         Ok::<_, Fault>(lease.and_then(|lease| lease.spec).unwrap_or_default())
     };
     let later = async {
@@ -81,7 +81,7 @@ async fn leader(cluster: &Cluster) -> Result<Option<String>, Unreadable> {
         read().await
     };
     let request = format!(
-        "get leases.coordination.k8s.io {LEASE:?} in namespace {}",
+        "get leases.coordination.k8s.io {FENCER_LEASE:?} in namespace {}",
         cluster.namespace
     );
     let both = tokio::try_join!(read(), later);

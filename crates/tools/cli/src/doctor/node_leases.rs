@@ -10,9 +10,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{Api, ListParams};
 use serde::Deserialize;
 use serde_json::Value;
-use swimlet_cluster::watches::regime::{Controller, Source};
-use swimlet_cluster::{Fault, readable_time};
-use swimlet_verdict::constants::LEASE_DURATION_DEFAULT;
+use swimlet_cluster::{Controller, Fault, LivenessSource, readable_time};
+use swimlet_judge::LEASE_DURATION_DEFAULT;
 
 use crate::backstop::are_mixed;
 use crate::cluster::Cluster;
@@ -106,7 +105,9 @@ impl LeaseFacts {
             error: leases.as_ref().err().map(ToString::to_string),
             by_node: leases.unwrap_or_default(),
             are_managers_mixed: pods.as_ref().is_ok_and(|pods| are_mixed(&pods.items)),
-            controller: pods.ok().map(|pods| Controller::of(&pods.items)),
+            controller: pods
+                .ok()
+                .map(|pods| swimlet_cluster::controller_of(&pods.items)),
             kubeadm: kubeadm.transpose(),
         }
     }
@@ -189,7 +190,7 @@ impl Kubeadm {
         Ok(Some(Self {
             grace: flags.grace.ok_or(invalid)?,
             lease,
-            is_external: flags.source == Some(Source::External),
+            is_external: flags.source == Some(LivenessSource::External),
             disables_lease: kubelet["enableNodeLease"] == false,
             has_kubespray_paths: control_plane["certificatesDir"] == KUBESPRAY_CERTIFICATES,
         }))
@@ -211,7 +212,7 @@ fn controller(extra_args: &Value) -> Option<Controller> {
             flags.push(format!("--{name}={}", value.as_str()?));
         }
     }
-    Controller::of_arguments(&Vec::from_iter(flags.iter().map(String::as_str)))
+    swimlet_cluster::controller_of_arguments(&Vec::from_iter(flags.iter().map(String::as_str)))
 }
 
 /// Reads the YAML document under `key`; `None` if the ConfigMap does not exist.

@@ -3,7 +3,7 @@
 
 use futures::future::join_all;
 use swimlet_api::v1;
-use swimlet_verdict::Verdict;
+use swimlet_judge::Verdict;
 
 use crate::aggregators::Discovery;
 use crate::cluster::Cluster;
@@ -29,9 +29,11 @@ pub(super) async fn gather(
 }
 
 fn some_lack_proof(status: &v1::Status) -> bool {
-    let mut proof = status.proof.iter();
+    let proof = &status.proof;
     status.shared_cause.is_some()
-        || proof.any(|proof| proof.failing > 0 || proof.never_passed > 0 || proof.no_answer > 0)
+        || proof.failing > 0
+        || proof.never_passed > 0
+        || proof.no_answer > 0
 }
 
 /// The verdicts do not show a failing proof check, but the leader keeps sending heartbeat requests to

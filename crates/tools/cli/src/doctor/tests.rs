@@ -21,8 +21,10 @@ mod cleaners;
 mod cpu;
 mod endpoints;
 mod fencing;
+mod helm;
 mod history;
 mod kueue;
+mod lease_requirements;
 mod leases;
 mod network;
 mod pod_network;
@@ -67,15 +69,20 @@ fn aggregator(index: usize) -> AggregatorPod {
             ..v1::Nodes::default()
         },
         mesh: v1::Mesh {
-            paths: 6,
-            ports: 6,
+            kubelets: v1::Kubelets {
+                nodes: 6,
+                reached: 6,
+                ..v1::Kubelets::default()
+            },
+            receive_buffer_bytes: 4 << 20,
             ..v1::Mesh::default()
         },
-        heartbeat_requests: Some(v1::HeartbeatRequests {
+        heartbeat_requests: v1::HeartbeatRequests {
             enabled: true,
             askable: 6,
             ..v1::HeartbeatRequests::default()
-        }),
+        },
+        settings: serde_json::json!({ "node-requests": { "value": "true" } }),
         certificate_expires: u64::try_from(now().as_second()).unwrap() + 90 * 24 * 3_600,
         certificate_lifetime_s: 100 * 24 * 3_600,
         ..v1::Status::default()
@@ -387,11 +394,18 @@ fn expiring_certificates_unreached_ports_and_version_problems_are_reported() {
         status(facts, 2).certificate_expires = expiry_in(-1);
     });
     assert_only_finding("kubelet ports", Health::Warning, &["2 of 6"], |facts| {
-        status(facts, 0).mesh.paths = 2;
+        status(facts, 0).mesh.kubelets.reached = 2;
     });
     assert_only_finding("versions", Health::Warning, &["0.0.9"], |facts| {
         status(facts, 1).version = "0.0.9".to_owned();
     });
+}
+
+fn down_account() -> v1::account::Account {
+    v1::account::Account {
+        health: v1::account::Health::Down,
+        ..Default::default()
+    }
 }
 
 #[test]
@@ -402,6 +416,7 @@ fn dead_nodes_are_a_warning_that_does_not_delay_enforce_mode() {
     for (index, verdict) in [(1, "Unreachable"), (2, "Withheld"), (3, "Left")] {
         nodes[index].name = format!("node-{index}");
         nodes[index].verdict = verdict.to_owned();
+        nodes[index].account = (verdict != "Left").then(down_account);
     }
     let checks = checks::all(&facts);
     let found = checks.iter().find(|check| check.name == "nodes").unwrap();
@@ -524,7 +539,7 @@ fn an_old_api_server_is_a_warning() {
 }
 
 fn requests(status: &mut v1::Status) -> &mut v1::HeartbeatRequests {
-    status.heartbeat_requests.as_mut().unwrap()
+    &mut status.heartbeat_requests
 }
 
 /// A change to the leader's status.
@@ -543,7 +558,10 @@ const REQUEST_FAULTS: [(Change, &str, Health); 5] = [
         Health::Failed,
     ),
     (
-        |status| requests(status).unsupported = 2,
+        |status| {
+            requests(status).unsupported = 2;
+            status.settings["node-requests"]["value"] = "false".into();
+        },
         "2 nodes with a kubelet before 1.34",
         Health::Warning,
     ),
@@ -579,9 +597,6 @@ fn broken_heartbeat_requests_are_reported_and_no_data_does_not_pass() {
     assert_only_finding(name, Health::Unknown, &["no node has an agent"], |facts| {
         requests(status(facts, 0)).askable = 0;
     });
-    assert_only_finding(name, Health::Unknown, &["does not report"], |facts| {
-        status(facts, 0).heartbeat_requests = None;
-    });
 }
 
 #[test]
@@ -595,13 +610,11 @@ fn the_longer_detection_time_is_stated_only_where_a_kubelet_cannot_be_asked() {
 
 #[test]
 fn fewer_leases_are_advised_only_if_every_kubelet_can_be_asked() {
-    let unready: [Change; 3] = [
+    let unready: [Change; 2] = [
         |status| status.mode = "observe".to_owned(),
-        |status| status.heartbeat_requests = None,
         |status| requests(status).askable = 0,
     ];
     for (regime, step) in [
-        ((40, 50), "grace-period=3m"),
         ((40, 180), "Seconds: 200"),
         ((48, 90), "grace-period=3m"),
         ((200, 600), "Seconds: 86400"),
@@ -620,24 +633,14 @@ fn fewer_leases_are_advised_only_if_every_kubelet_can_be_asked() {
 
 #[test]
 fn old_kubelets_may_turn_leases_off_if_their_nodes_can_be_asked() {
-    for (is_old_policy, advice) in [(false, "86400"), (true, "do not reduce")] {
-        let mut facts = healthy();
-        facts.admission = Some(Ok(Admission {
-            has_old_node_policy: Ok(is_old_policy),
-            pod: String::new(),
-            webhooks: Ok(Vec::new()),
-            dry_run: DryRun::Admitted,
-        }));
-        let leader = status(&mut facts, 0);
-        (requests(leader).askable, requests(leader).unsupported) = (0, 6);
-        leader.settings["node-requests"]["value"] = "true".into();
-        leases::configure(&mut facts, &[Some(200); 6], 600);
-        let checks = checks::all(&facts);
-        let find = |name| checks.iter().find(|check| check.name == name);
-        let next = find("regime").unwrap().next.as_ref().unwrap();
-        assert!(next.contains(advice), "{next}");
-        assert_eq!(find("admission policy").is_some(), is_old_policy);
-    }
+    let mut facts = healthy();
+    let leader = status(&mut facts, 0);
+    (requests(leader).askable, requests(leader).unsupported) = (0, 6);
+    leases::configure(&mut facts, &[Some(200); 6], 600);
+    let checks = checks::all(&facts);
+    let regime = checks.iter().find(|check| check.name == "regime").unwrap();
+    let next = regime.next.as_ref().unwrap();
+    assert!(next.contains("86400"), "{next}");
 }
 
 /// The rollback changes the kubelets first, and then the controller managers.
@@ -701,7 +704,6 @@ fn every_check_passes_on_a_new_installation() {
     facts.history.days[0].covered_ms = 5 * 60 * 1_000;
     facts.brief_outages.insert(BriefOutages::default()).pods = 42;
     facts.admission = Some(Ok(Admission {
-        has_old_node_policy: Ok(false),
         pod: "swimlet-system/swimlet-agent-x7k2p".to_owned(),
         webhooks: Ok(Vec::new()),
         dry_run: DryRun::Admitted,
@@ -711,7 +713,7 @@ fn every_check_passes_on_a_new_installation() {
         status.mode = "observe".to_owned();
         requests(status).enabled = false;
         status.certificate_expires = u64::try_from(now().as_second()).unwrap() + 71 * 3_600;
-        status.mesh.receive_buffer_bytes = Some(208 * 1_024);
+        status.mesh.receive_buffer_bytes = 208 * 1_024;
         status.regime = v1::RegimeStatus {
             regime: Some("standard".to_owned()),
             because: "kube-controller-manager is configured to wait 50 s for a heartbeat."
@@ -723,6 +725,7 @@ fn every_check_passes_on_a_new_installation() {
     }
     let checks = checks::all(&facts);
     let findings = Findings {
+        unmet_lease_requirements: Vec::new(),
         health: worst(&checks),
         checks,
     };

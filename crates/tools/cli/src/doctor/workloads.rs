@@ -14,6 +14,7 @@ use kube::{Api, ResourceExt};
 use crate::cluster::Cluster;
 use crate::doctor::cpu_limit::CpuLimit;
 use crate::doctor::events::last_seen;
+use crate::doctor::helm::Helm;
 use crate::pagination;
 use crate::pod_fault::{PodFault, Stage, node_of};
 
@@ -43,6 +44,7 @@ pub(super) struct Workloads {
     pub(super) deployments: Vec<Deployment>,
     /// The settings; `None` if they cannot be read.
     pub(super) config_map: Option<ConfigMap>,
+    pub(super) helm: Helm,
     /// Whether the namespace is known to be terminating.
     pub(super) is_terminating: bool,
 }
@@ -85,14 +87,26 @@ impl Workloads {
         let add = |set: DaemonSet| sets.push(set);
         drop(pagination::for_each(cluster, &path("daemonsets"), None, add).await);
         let rolling_out = rolling_out(&deployments, &sets);
+        let mut helm = Helm::default();
+        for deployment in &deployments {
+            helm.add("deployment", &deployment.metadata);
+        }
+        for set in &sets {
+            helm.add("daemonset", &set.metadata);
+        }
         for set in sets.into_iter().filter(lacks_pods) {
             rejections.extend(of_daemon_set(cluster, set).await);
         }
         rejections.retain(|rejection| rejection.name.starts_with("swimlet-"));
         let maps = Api::namespaced(cluster.client.clone(), &cluster.namespace);
+        let config_map: Option<ConfigMap> = cluster.call(maps.get("swimlet")).await.ok();
+        if let Some(map) = &config_map {
+            helm.add("configmap", &map.metadata);
+        }
         let mut workloads = Self {
             deployments,
-            config_map: cluster.call(maps.get("swimlet")).await.ok(),
+            config_map,
+            helm,
             rejections,
             rolling_out,
             renamed: if has_aggregators { Vec::new() } else { renamed },

@@ -1,10 +1,11 @@
-//! The likely cause of each slow stage. No I/O.
+//! The slow stages, and what to check for each. The drill does not know their causes. No I/O.
 
 use serde::Serialize;
+use swimlet_judge::DEFAULT_NODE_MARK_DELAY;
 
 use super::timeline::Entry;
 use super::timeline::Stage::{
-    self, Endpoint, NewRequests, NodeMark, OpenConnection, PodMark, WouldMark,
+    self, Endpoint, NewRequests, NodeMark, OpenConnection, PodMark, Unwatched, WouldMark,
 };
 use crate::text::{Page, Tone};
 
@@ -40,45 +41,53 @@ pub(super) fn of(timeline: &[Entry], is_control_plane: bool) -> Vec<SlowStage> {
         let link = format!("docs/operate/{page}");
         slow.push(SlowStage { stage, cause, link });
     };
+    if entries(Unwatched).next().is_some() {
+        let advice =
+            "The leader lost the API server. Repeat the drill once the control plane works.";
+        add(Unwatched, advice, "README.md#why-was-a-node-not-marked");
+        return slow;
+    }
     if detected.is_some_and(|seconds| seconds > DETECTION_MAX_S) {
-        let cause = "Detection: a cautious profile, a recent failure, a hold or a circuit breaker \
-                     probably delayed swimlet. Run `swimlet explain` while the node is off.";
-        add(NodeMark, cause, "README.md#why-was-a-node-not-marked");
+        let advice = "Detection. `swimlet explain` says what swimlet waited for.";
+        add(NodeMark, advice, "README.md#why-was-a-node-not-marked");
     }
     if lags_behind(PodMark, WouldMark) {
-        let cause = "The marks: swimlet only observes this node, so it made none.";
-        add(PodMark, cause, "rollout.md");
+        let advice = "The marks: swimlet only observes this node, so it made none.";
+        add(PodMark, advice, "rollout.md");
     }
-    if lags_behind(NodeMark, PodMark) {
-        let cause = "The Node's mark: it probably waited for a node mark delay or a database pod.";
-        add(NodeMark, cause, "rollout.md#delay-the-nodes-mark");
+    let usual_s = DEFAULT_NODE_MARK_DELAY.as_secs_f64() + STAGE_MAX_S;
+    if lags_behind(NodeMark, PodMark) && known_duration(NodeMark) > Some(usual_s) {
+        let advice = "The Node's mark came later than with the default delay. Check its delay.";
+        add(NodeMark, advice, "rollout.md#the-two-steps");
     }
     if lags_behind(PodMark, NodeMark) {
-        let cause = "The pod's mark: a pause or an admission webhook probably blocked it.";
-        add(PodMark, cause, "README.md#finish-pending-pods");
+        let advice = "The pod's mark. Check for a pause, and the admission webhooks for pods.";
+        add(PodMark, advice, "README.md#finish-pending-pods");
     }
     if lags_behind(Endpoint, PodMark) {
-        let cause = "The endpoint: the controller manager was probably busy or had no leader.";
-        add(Endpoint, cause, "shorten-outage.md#shorten-long-leases");
+        let advice =
+            "The endpoint. Check the controller manager's load, and whether it had a leader.";
+        add(Endpoint, advice, "shorten-outage.md#shorten-long-leases");
     }
     let pings = "shorten-outage.md#shorten-kube-proxys-pings";
     if entries(Endpoint).any(|entry| entry.uncertainty_s() > STAGE_MAX_S) {
-        let cause = "The API did not answer: its address probably still led to the dead node.";
-        add(Endpoint, cause, pings);
+        let advice =
+            "The API did not answer. Check whether its address still led to the dead node.";
+        add(Endpoint, advice, pings);
     }
     if lags_behind(NewRequests, Endpoint) && is_control_plane {
-        let cause = "New requests: kube-proxy or its replacement probably kept watching the dead \
-                     API server until its HTTP/2 ping failed. Shorten its pings.";
-        add(NewRequests, cause, pings);
+        let advice = "New requests. kube-proxy or its replacement watches a dead API server until \
+                      its HTTP/2 ping fails. Shorten its pings.";
+        add(NewRequests, advice, pings);
     } else if lags_behind(NewRequests, Endpoint) {
-        let cause = "New requests: kube-proxy or its replacement probably syncs slowly, or reached \
-                     the API server through the dead node.";
-        add(NewRequests, cause, pings);
+        let advice = "New requests. Check how fast kube-proxy or its replacement syncs, and whether \
+                      it reached the API server through the dead node.";
+        add(NewRequests, advice, pings);
     }
-    if lags_behind(OpenConnection, NodeMark) {
-        let cause = "Open connections: they hang unless swimlet and its connection cleaner both \
-                     enforce, on a data plane that the cleaner supports.";
-        add(OpenConnection, cause, "connections.md");
+    if lags_behind(OpenConnection, PodMark) {
+        let advice = "Open connections: they hang unless swimlet and its connection cleaner both \
+                      enforce, on a data plane that the cleaner supports.";
+        add(OpenConnection, advice, "connections.md");
     }
     slow
 }

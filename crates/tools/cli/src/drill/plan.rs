@@ -4,8 +4,7 @@ use anyhow::{Context, Result, bail, ensure};
 use axum::http::Uri;
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use kube::api::{Api, ListParams};
-use swimlet_cluster::connection::access::Access;
-use swimlet_cluster::heartbeats::AGENTS;
+use swimlet_cluster::{AGENT_SELECTOR, Access};
 
 use super::Options;
 use crate::cluster::Cluster;
@@ -88,7 +87,7 @@ async fn running_agents(
 ) -> Result<impl Iterator<Item = PodSpec>> {
     let pods = Api::<Pod>::namespaced(cluster.client.clone(), &cluster.namespace);
     let fields = format!("status.phase=Running,spec.nodeName{operator}{node}");
-    let selected = ListParams::default().labels(AGENTS).fields(&fields);
+    let selected = ListParams::default().labels(AGENT_SELECTOR).fields(&fields);
     let agents = cluster.call(pods.list(&selected.limit(CANDIDATES))).await;
     let agents = agents.context("cannot list the agents")?;
     Ok(agents.into_iter().filter_map(|pod| pod.spec))
@@ -97,7 +96,6 @@ async fn running_agents(
 fn required_access(namespace: &str) -> Vec<Access> {
     let rules = [
         ("get list", "", "nodes", "", None),
-        ("list", "", "events", "", Some("default")),
         ("create get list delete", "", "pods", "", Some(namespace)),
         ("get", "", "pods", "log", Some(namespace)),
         ("create delete", "", "services", "", Some(namespace)),

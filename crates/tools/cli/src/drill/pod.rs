@@ -14,7 +14,7 @@ use clap::{Arg, ArgMatches, Command, value_parser};
 use futures::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use swimlet_process::terminal::out;
+use swimlet_process::print_text;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::{Instant, sleep, timeout};
@@ -69,7 +69,7 @@ pub async fn run(flags: &ArgMatches) -> Result<()> {
     let lifetime = Duration::from_secs(*flags.get_one("seconds").context("no time is given")?);
     let listener = TcpListener::bind((any_address(service), service.port())).await;
     let listener = listener.context("cannot listen on the Service's port")?;
-    let log = |sample| out(&format!("{}\n", json!(sample)));
+    let log = |sample| print_text(&format!("{}\n", json!(sample)));
     tokio::select! {
         () = serve(&listener, flags.get_flag("target")) => {}
         () = send_requests(service, log) => {}

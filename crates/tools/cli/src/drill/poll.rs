@@ -10,7 +10,9 @@ use anyhow::{Context, Result};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use k8s_openapi::api::core::v1::ConfigMap;
 use serde_json::Value;
+use swimlet_api::v1::history::{CONFIG_MAP, History, Incident};
 use swimlet_cluster::Fault;
 use tokio::time::{Instant, sleep_until};
 
@@ -22,7 +24,7 @@ use crate::pagination::get;
 /// No multiple of the clients' log interval, so that some reads find a line that was just written.
 /// With [`ATTEMPT_TIMEOUT`], it bounds the reads in flight at 80.
 const INTERVAL: Duration = Duration::from_millis(270);
-/// A log has its own times, so it is read only in every third round.
+/// A log and the history have their own times, so they are read only in every third round.
 const LOG_ROUNDS: usize = 3;
 /// A client's pod is read only to notice its eviction.
 const POD_ROUNDS: usize = 9;
@@ -30,6 +32,8 @@ const POD_ROUNDS: usize = 9;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Source {
     Mark(Stage),
+    /// The stored record of incidents, which has what swimlet would have marked, and when.
+    History,
     /// A client's log, by the index of its pod.
     Client(usize),
     ClientPod(usize),
@@ -47,8 +51,8 @@ pub(super) struct Poller<'a> {
     cluster: &'a Cluster,
     node: &'a str,
     paths: BTreeMap<Source, String>,
-    /// The Node's Events from before the drill.
-    old_events: Value,
+    /// When the node's latest incident before the drill began.
+    old_incident_ms: Option<u64>,
     start: Instant,
     round: usize,
     next_round: Instant,
@@ -59,9 +63,14 @@ pub(super) struct Poller<'a> {
 impl<'a> Poller<'a> {
     pub(super) async fn new(workload: &Workload<'a>, node: &'a str) -> Result<Self> {
         let Workload { cluster, name, .. } = workload;
-        let events =
-            format!("/api/v1/namespaces/default/events?fieldSelector=involvedObject.name={node}");
-        let old_events = get(cluster, &events, API_TIMEOUT).await;
+        let history = format!(
+            "/api/v1/namespaces/{}/configmaps/{CONFIG_MAP}",
+            cluster.namespace
+        );
+        let old_incident = match get(cluster, &history, API_TIMEOUT).await {
+            Err(Fault::Refused { code: 404, .. }) => None,
+            stored => latest_incident(node, stored.context("cannot read the history")?)?,
+        };
         let slices = format!(
             "/apis/discovery.k8s.io/v1/namespaces/{}/endpointslices",
             cluster.namespace
@@ -70,12 +79,12 @@ impl<'a> Poller<'a> {
         let cached = "resourceVersion=0";
         let of_service = format!("labelSelector=kubernetes.io/service-name={name}");
         let marks = [
-            (Stage::WouldMark, events),
             (Stage::NodeMark, format!("/api/v1/nodes/{node}?{cached}")),
             (Stage::PodMark, format!("{}?{cached}", workload.pod_path(0))),
             (Stage::Endpoint, format!("{slices}?{of_service}&{cached}")),
         ];
         let mut paths = BTreeMap::from(marks.map(|(stage, path)| (Source::Mark(stage), path)));
+        paths.insert(Source::History, history);
         for (index, _) in workload.clients() {
             let pod = workload.pod_path(index);
             let log = format!("{pod}/log?container=drill&tailLines=1");
@@ -86,7 +95,7 @@ impl<'a> Poller<'a> {
             cluster,
             node,
             paths,
-            old_events: old_events.context("cannot list the Node's Events")?,
+            old_incident_ms: old_incident.map(|incident| incident.began_ms),
             start: Instant::now(),
             round: 0,
             next_round: Instant::now(),
@@ -140,6 +149,7 @@ impl<'a> Poller<'a> {
         for (source, path) in self.paths.clone() {
             let is_due = match source {
                 Source::Mark(stage) => timeline.awaits(stage),
+                Source::History => timeline.is_cut() && self.round.is_multiple_of(LOG_ROUNDS),
                 Source::Client(index) => (self.round + index).is_multiple_of(LOG_ROUNDS),
                 Source::ClientPod(index) => (self.round + index).is_multiple_of(POD_ROUNDS),
             };
@@ -159,16 +169,19 @@ impl<'a> Poller<'a> {
 
     fn record(&self, reading: Reading, timeline: &mut Timeline) -> Result<()> {
         let received = self.start.elapsed().as_secs_f64();
+        let times = (reading.sent, received);
         match (reading.source, reading.response) {
             (Source::Client(index), Ok(line)) => {
                 timeline.record_sample(index, serde_json::from_value(line)?, received);
             }
             (Source::ClientPod(_), Ok(_)) => {}
             (Source::Mark(Stage::PodMark), Ok(pod)) if has_exited(&pod) => timeline.record_exit(),
-            (Source::Mark(stage), Ok(object)) => match self.mark(stage, &object) {
-                Some(text) => timeline.record_mark(stage, text, received),
-                None => timeline.record_no_mark(stage, reading.sent),
-            },
+            (Source::Mark(stage), Ok(object)) => self.record_stage(stage, &object, times, timeline),
+            (Source::History, Ok(stored)) => {
+                let latest = latest_incident(self.node, stored)?;
+                timeline
+                    .record_incident(latest.filter(|it| Some(it.began_ms) > self.old_incident_ms));
+            }
             // A cloud deletes the Node of a machine that is gone, and its pods follow.
             (
                 Source::Mark(stage @ (Stage::NodeMark | Stage::PodMark)),
@@ -181,6 +194,19 @@ impl<'a> Poller<'a> {
         Ok(())
     }
 
+    fn record_stage(
+        &self,
+        stage: Stage,
+        object: &Value,
+        (sent, received): (f64, f64),
+        timeline: &mut Timeline,
+    ) {
+        match self.mark(stage, object) {
+            Some(text) => timeline.record_mark(stage, text, received),
+            None => timeline.record_no_mark(stage, sent),
+        }
+    }
+
     /// Describes the mark, if `object` shows it.
     fn mark(&self, stage: Stage, object: &Value) -> Option<String> {
         let unready = items(&object["status"]["conditions"])
@@ -191,7 +217,7 @@ impl<'a> Poller<'a> {
                 "NodeUnreachableFromPeers" => "swimlet marked the Node".to_owned(),
                 reason => format!("the Node is not Ready ({reason})"),
             }),
-            Stage::PodMark => unready.map(|_| "its pod is NotReady".to_owned()),
+            Stage::PodMark => unready.map(|_| "its replica is NotReady".to_owned()),
             Stage::Endpoint => {
                 let mut endpoints =
                     items(&object["items"]).flat_map(|slice| items(&slice["endpoints"]));
@@ -200,17 +226,15 @@ impl<'a> Poller<'a> {
                 });
                 (!serves).then(|| "its endpoint left the Service".to_owned())
             }
-            _ => items(&object["items"]).find_map(|event| {
-                let marked = match event["reason"].as_str()? {
-                    "WouldSetReadyUnknown" => "the Node",
-                    "WouldMarkPodsNotReady" => "the pods, and the Node after its delay",
-                    _ => return None,
-                };
-                let is_new = items(&self.old_events["items"]).all(|old| old != event);
-                is_new.then(|| format!("swimlet would have marked {marked}"))
-            }),
+            _ => None,
         }
     }
+}
+
+fn latest_incident(node: &str, config_map: Value) -> Result<Option<Incident>> {
+    let data = serde_json::from_value::<ConfigMap>(config_map)?.data;
+    let history = History::parse(&data.unwrap_or_default()).map_err(anyhow::Error::msg)?;
+    Ok(history.incidents.into_iter().rfind(|it| it.node == node))
 }
 
 /// Only a running kubelet reports the exit of a container.

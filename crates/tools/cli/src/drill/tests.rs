@@ -15,6 +15,7 @@ use serde_json::Value;
 use super::pod::{Connection, Sample};
 use super::timeline::Stage::{
     self, Endpoint, LastAnswer, NewRequests, NodeMark, OpenConnection, PodMark, WouldMark,
+    WouldMarkNode,
 };
 use super::*;
 use crate::mock_server::{self as server, ok, refusal};
@@ -25,7 +26,10 @@ const NEVER: f64 = 1e6;
 /// What happens when, in seconds after the cut.
 #[derive(Clone)]
 struct Outage {
-    would_mark: f64,
+    would_mark_replicas: f64,
+    would_mark_node: f64,
+    /// In this period, nothing is stored and no leader watches, but the API server's cache answers.
+    stall: Range<f64>,
     node: f64,
     pod: f64,
     endpoint: f64,
@@ -41,8 +45,11 @@ struct Outage {
     hangs: (Range<f64>, usize),
 }
 
+/// Enforce mode without a node mark delay.
 const ENFORCED: Outage = Outage {
-    would_mark: NEVER,
+    would_mark_replicas: NEVER,
+    would_mark_node: NEVER,
+    stall: 0.0..0.0,
     node: 5.0,
     pod: 5.6,
     endpoint: 6.2,
@@ -68,8 +75,6 @@ impl Outage {
             let status = if now < until { "True" } else { then };
             json!([{ "type": "Ready", "status": status, "reason": "NodeStatusUnknown" }])
         };
-        let event =
-            |name| json!({ "metadata": { "name": name }, "reason": "WouldSetReadyUnknown" });
         let is_stopped = now > self.client.0;
         ok(&match path.rsplit('/').next().unwrap() {
             "log" if is_stopped && path.ends_with("-1/log") => return refusal(400, "no container"),
@@ -80,8 +85,7 @@ impl Outage {
                 json!({ "status": { "phase": "Running" } })
             }
             "log" => json!(self.sample(usize::from(path.ends_with("-2/log")), now)),
-            "events" if now < self.would_mark => json!({ "items": [event("old")] }),
-            "events" => json!({ "items": [event("old"), event("new")] }),
+            "swimlet-history" => json!({ "data": { "v1.json": self.history(now).to_string() } }),
             "endpointslices" => json!({ "items": [{ "endpoints": [
                 { "nodeName": "a", "conditions": { "ready": true } },
                 { "nodeName": "target", "conditions": { "ready": now < self.endpoint } },
@@ -94,6 +98,24 @@ impl Outage {
                 json!({ "status": { "phase": "Running", "conditions": ready(self.pod, "False") } })
             }
         })
+    }
+
+    /// The stored record, which also has an earlier incident of the node.
+    fn history(&self, now: f64) -> Value {
+        let stored_at = if self.stall.contains(&now) {
+            self.stall.start
+        } else {
+            now
+        };
+        let ms = |at: f64| (at <= stored_at).then_some((at * 1_000.0) as u64);
+        let first = ms(self.would_mark_replicas.min(self.would_mark_node));
+        let mut incidents = vec![json!({ "node": "target", "began_ms": 1, "marked_ms": 900 })];
+        incidents.extend(first.map(|first| {
+            json!({ "node": "target", "began_ms": 2, "marked_ms": first,
+                "node_marked_ms": ms(self.would_mark_node),
+                "unwatched_ms": ms(self.stall.end).map_or(0, |end| end - (self.stall.start * 1_000.0) as u64) })
+        }));
+        json!({ "incidents": incidents })
     }
 
     /// The clients' clocks are hours apart.
@@ -195,7 +217,7 @@ impl DrillResult {
         for link in slow.iter().map(|slow| &slow.link) {
             let (page, anchor) = link.split_once('#').unwrap_or((link, ""));
             let page =
-                std::fs::read_to_string(format!("{}/../../{page}", env!("CARGO_MANIFEST_DIR")));
+                std::fs::read_to_string(format!("{}/../../../{page}", env!("CARGO_MANIFEST_DIR")));
             let page = page
                 .unwrap()
                 .to_lowercase()
@@ -229,6 +251,23 @@ async fn every_stage_is_timed_even_if_a_third_of_the_api_requests_hang() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn with_default_settings_both_steps_are_timed_and_nothing_is_slow() {
+    let outage = Outage {
+        pod: 3.0,
+        endpoint: 3.2,
+        requests: [3.6, 4.0],
+        connection: 7.0,
+        node: 41.0,
+        ..ENFORCED
+    };
+    let outcome = outage.drill().await.unwrap();
+    assert_eq!(outcome.ending, Ending::Complete);
+    outcome.assert_times(PodMark, &[3.0], 0.35);
+    outcome.assert_times(NodeMark, &[41.0], 0.35);
+    assert_eq!(outcome.slow(false), []);
+}
+
 /// [`Outage::drill`] checks that the text and the JSON output have the same order.
 #[tokio::test(start_paused = true)]
 async fn the_timeline_is_in_order_of_time() {
@@ -253,6 +292,19 @@ async fn the_timeline_is_in_order_of_time() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_stall_before_the_first_mark_leaves_the_stages_unmeasured() {
+    let outage = Outage {
+        hangs: (3.0..90.0, 1),
+        node: 100.0,
+        pod: 95.0,
+        endpoint: 96.0,
+        requests: [97.0; 2],
+        ..ENFORCED
+    };
+    assert_eq!(outage.drill().await.unwrap().slow(true), [Stage::Unwatched]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn marks_during_an_api_outage_get_a_range_and_blame_no_detection() {
     let outcome = Outage {
         hangs: (0.0..16.0, 1),
@@ -262,7 +314,7 @@ async fn marks_during_an_api_outage_get_a_range_and_blame_no_detection() {
     .await
     .unwrap();
     assert!(
-        outcome.text.contains(" 0 to 16 s  its pod is NotReady"),
+        outcome.text.contains(" 0 to 16 s  its replica is NotReady"),
         "{}",
         outcome.text
     );
@@ -284,10 +336,22 @@ async fn observe_mode_shows_kubernetes_beside_what_swimlet_would_have_done() {
         outage.clone().drill().await.unwrap().slow(false),
         [NodeMark, OpenConnection]
     );
-    outage.would_mark = 5.0;
+    outage.would_mark_node = 5.0;
+    let without_delay = outage.clone().drill().await.unwrap();
+    without_delay.assert_times(WouldMark, &[5.0], 0.35);
+    without_delay.assert_times(WouldMarkNode, &[5.0], 0.35);
+    assert!(!without_delay.text.contains("the replicas"));
+
+    (outage.would_mark_replicas, outage.would_mark_node) = (2.2, 40.0);
     let outcome = outage.drill().await.unwrap();
     assert_eq!(outcome.ending, Ending::Complete);
-    outcome.assert_times(WouldMark, &[5.0], 0.35);
+    outcome.assert_times(WouldMark, &[2.2], 0.35);
+    outcome.assert_times(WouldMarkNode, &[40.0], 0.35);
+    let mut entries = outcome.timeline.iter();
+    assert!(
+        entries.all(|entry| entry.uncertainty_s() < 0.5),
+        "{outcome:#?}"
+    );
     outcome.assert_times(NodeMark, &[50.0], 0.35);
     assert!(
         outcome
@@ -297,6 +361,28 @@ async fn observe_mode_shows_kubernetes_beside_what_swimlet_would_have_done() {
         outcome.text
     );
     assert_eq!(outcome.slow(false), [PodMark, OpenConnection]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stalled_api_server_changes_no_recorded_time_and_gets_no_other_stage_blamed() {
+    let outage = Outage {
+        would_mark_replicas: 6.7,
+        stall: 5.0..90.0,
+        node: 110.0,
+        pod: 110.0,
+        endpoint: 120.0,
+        requests: [121.0; 2],
+        connection: NEVER,
+        ..ENFORCED
+    };
+    let outcome = outage.drill().await.unwrap();
+    outcome.assert_times(WouldMark, &[6.7], 0.0);
+    assert_eq!(outcome.slow(false), [Stage::Unwatched]);
+    assert!(
+        outcome.text.contains("are not measured"),
+        "{}",
+        outcome.text
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -333,15 +419,15 @@ async fn only_the_stage_that_took_the_time_is_named() {
         (
             NodeMark,
             Outage {
-                node: 40.0,
-                connection: 42.0,
+                node: 50.0,
                 ..ENFORCED
             },
         ),
         (
             OpenConnection,
             Outage {
-                connection: 20.0,
+                node: 40.0,
+                connection: 42.0,
                 ..ENFORCED
             },
         ),

@@ -6,11 +6,14 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
+use swimlet_api::v1::history::Incident;
 
 use super::pod::{Connection, Sample};
 
 /// The node counts as cut once no client has had an answer from it for this long.
 const CUT_AFTER_SILENCE_S: f64 = 2.0;
+/// A longer gap in the record is an outage of the control plane, not the loss of one of its nodes.
+const UNWATCHED_MAX_S: f64 = 30.0;
 /// With one dead endpoint of six, the 100 requests that end in this time all succeed once in 10⁸ times.
 const RECOVERED_AFTER_S: f64 = 5.0;
 /// How long after the Node's mark an open connection is waited for. TCP alone takes 15 minutes.
@@ -18,7 +21,7 @@ const OPEN_CONNECTION_WAIT_S: f64 = 20.0;
 /// The marks that every drill waits for, with the text for one that never came.
 const MARKS: [(Stage, &str); 3] = [
     (Stage::NodeMark, "the Node was still Ready"),
-    (Stage::PodMark, "its pod was still Ready"),
+    (Stage::PodMark, "its replica was still Ready"),
     (Stage::Endpoint, "its endpoint was still in the Service"),
 ];
 
@@ -26,12 +29,16 @@ const MARKS: [(Stage, &str); 3] = [
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Stage {
     LastAnswer,
+    /// In observe mode, swimlet's first decision. With a node mark delay, it concerns only replicas.
     WouldMark,
+    WouldMarkNode,
     NodeMark,
     PodMark,
     Endpoint,
     NewRequests,
     OpenConnection,
+    /// No leader could watch for so long that the later stages say nothing about a working cluster.
+    Unwatched,
 }
 
 /// One line of the timeline. Times count from the node's last answer.
@@ -65,6 +72,10 @@ pub(super) struct Timeline {
     unmarked: BTreeMap<Stage, f64>,
     /// When each mark was first present after that.
     marked: BTreeMap<Stage, (f64, String)>,
+    /// The longest time since the cut in which the Node could not be read, before its mark.
+    longest_stall: f64,
+    /// The leader's record of the outage.
+    incident: Option<Incident>,
     /// The last answer, once the node is silent.
     cut: Option<f64>,
     node_runs: bool,
@@ -102,14 +113,24 @@ impl Timeline {
     }
 
     pub(super) fn record_mark(&mut self, stage: Stage, text: String, received: f64) {
+        self.note_read(stage, received);
         self.marked.entry(stage).or_insert((received, text));
     }
 
     pub(super) fn record_no_mark(&mut self, stage: Stage, sent: f64) {
+        self.note_read(stage, sent);
         let unmarked = self.unmarked.entry(stage).or_default();
         *unmarked = unmarked.max(sent);
         self.marked
             .retain(|other, (seen, _)| *other != stage || *seen > sent);
+    }
+
+    /// A stall before the first mark is in no record, because the incident has yet to begin.
+    fn note_read(&mut self, stage: Stage, at: f64) {
+        if let (Stage::NodeMark, Some(cut), None) = (stage, self.cut, self.marked.get(&stage)) {
+            let previous = self.unmarked.get(&stage).map_or(cut, |read| read.max(cut));
+            self.longest_stall = self.longest_stall.max(at - previous);
+        }
     }
 
     /// The target's container has exited, in a reboot or an orderly shutdown.
@@ -134,10 +155,44 @@ impl Timeline {
         (!is_ready).then(|| "the Node, its pod or its endpoint is not ready".to_owned())
     }
 
-    /// Whether to read a mark. The API server caches no Events, so they are read only when one is due.
+    pub(super) fn record_incident(&mut self, incident: Option<Incident>) {
+        self.incident = incident;
+    }
+
+    pub(super) const fn is_cut(&self) -> bool {
+        self.cut.is_some()
+    }
+
+    /// Whether to read a mark.
     pub(super) fn awaits(&self, stage: Stage) -> bool {
-        let is_undetected = self.cut.is_some() && !self.has(Stage::PodMark, None);
-        !self.has(stage, None) && (stage != Stage::WouldMark || is_undetected)
+        !self.has(stage, None)
+    }
+
+    /// Adds what observe mode would have marked, with the times of `swimlet history`.
+    fn add_observed(&mut self, cut: f64) {
+        let Some(incident) = self.incident.clone().filter(|it| !it.enforced) else {
+            return;
+        };
+        let is_delayed = incident.marked_ms != incident.node_marked_ms;
+        let first = if is_delayed {
+            "the replicas"
+        } else {
+            "the pods"
+        };
+        for (stage, ms, marked) in [
+            (Stage::WouldMark, incident.marked_ms, first),
+            (Stage::WouldMarkNode, incident.node_marked_ms, "the Node"),
+        ] {
+            if let Some(at) = ms.map(|ms| cut + ms as f64 / 1_000.0) {
+                self.add(
+                    stage,
+                    None,
+                    at,
+                    Some(at),
+                    &format!("swimlet would have marked {marked}"),
+                );
+            }
+        }
     }
 
     /// Returns the next entries, once no earlier one can follow.
@@ -180,6 +235,7 @@ impl Timeline {
                     let earliest = self.unmarked.get(&stage).copied().unwrap_or(cut);
                     self.add(stage, None, earliest, Some(seen), &text);
                 }
+                self.add_observed(cut);
                 self.settle_clients(cut);
             }
         }
@@ -274,10 +330,19 @@ impl Timeline {
                 );
             }
         }
+        let unwatched_ms = self.incident.as_ref().map_or(0, |it| it.unwatched_ms);
+        let unwatched = self.longest_stall.max(unwatched_ms as f64 / 1_000.0);
+        if unwatched > UNWATCHED_MAX_S {
+            let time = self.cut.unwrap_or_default() + unwatched;
+            let text = "no leader could watch, so the later stages are not measured";
+            self.add(Stage::Unwatched, None, time, None, text);
+        }
         self.show_until(f64::INFINITY)
     }
 
-    pub(super) fn into_entries(self) -> Vec<Entry> {
+    pub(super) fn into_entries(mut self) -> Vec<Entry> {
+        // The record is stored late while the API server stalls.
+        (self.entries).sort_by(|one, other| one.end().total_cmp(&other.end()));
         self.entries
     }
 

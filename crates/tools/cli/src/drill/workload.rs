@@ -10,7 +10,7 @@ use futures::future::join_all;
 use k8s_openapi::api::core::v1::PodSpec;
 use serde::Serialize;
 use serde_json::{Value, json};
-use swimlet_cluster::Fault;
+use swimlet_cluster::{Fault, WAIT_FOR_NODE_ANNOTATION};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{API_TIMEOUT, Cluster};
@@ -107,6 +107,8 @@ impl<'a> Workload<'a> {
             "annotations": { "linkerd.io/inject": "disabled", "consul.hashicorp.com/connect-inject": "false" },
             "ownerReferences": [owner],
         });
+        // The pods have no controller, and would otherwise not count as replicas.
+        metadata["annotations"][WAIT_FOR_NODE_ANNOTATION] = json!("false");
         for index in 0..self.agents.len() {
             let agent = &self.agents[index];
             metadata["name"] = json!(format!("{}-{index}", self.name));

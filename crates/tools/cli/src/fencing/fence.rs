@@ -133,9 +133,8 @@ pub(super) const fn next_step_for(reason: Reason) -> Option<&'static str> {
         Reason::NotConfirmed => {
             "restore the leading aggregator, or make sure that the machine is off and run: kubectl swimlet fence NODE"
         }
-        Reason::NotMarked => "upgrade the fencer",
-        Reason::Paused => "remove the annotation swimlet.dev/pause from the aggregators' Lease",
-        Reason::Held => "to continue, run: kubectl annotate node NODE swimlet.dev/hold-",
+        Reason::Paused => "to continue, run: kubectl swimlet resume",
+        Reason::Held => "to continue, run: kubectl swimlet resume --node NODE",
         Reason::Maintenance => "finish the maintenance and clear its condition, or delete the Node",
         Reason::ForeignTaint => {
             "Kubernetes releases the pods for that taint; remove it to let the fencer continue"

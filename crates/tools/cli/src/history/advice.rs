@@ -5,11 +5,10 @@ use std::time::Duration;
 use serde::Serialize;
 use swimlet_api::v1;
 use swimlet_api::v1::history::{FAILURE_MS, History, Totals};
-use swimlet_verdict::{Profile, WAITING_POD_DELAY};
+use swimlet_judge::{DEFAULT_NODE_MARK_DELAY, Profile};
 
-use crate::aggregators::node_mark_delay;
 use crate::backstop::{self, Backstop};
-use crate::enforcement::all_are_enforced;
+use crate::enforcement::{all_are_enforced, policy_delays, shortest_delay};
 use crate::text::{age, count};
 
 pub(crate) const DAY_MS: u64 = 24 * 3_600 * 1_000;
@@ -81,16 +80,20 @@ impl Advice {
                 format!("Check the {unknown} with no known outcome first"),
             )
         } else {
-            let text = "The last week had no false positive, so you can switch to enforce";
-            (Action::Enforce, text.into())
+            let mut text =
+                "The last week had no false positive, so you can switch to enforce".to_owned();
+            if week.brief > 0 {
+                text.push_str(". With these settings, its brief outages change no Node");
+            }
+            (Action::Enforce, text)
         };
         Self { action, text }
     }
 }
 
-/// Returns the Helm value that would have kept the Nodes Ready in the brief outages, and a sentence about it;
-/// `None` if the current settings do. A policy may override those, so they count only without
-/// policies.
+/// Returns the Helm value that would have kept the Nodes Ready in the brief outages, and a sentence
+/// about it; `None` if the current settings do. A policy may override the profile, so that counts only
+/// without policies.
 pub(crate) fn recommended_setting(
     week: &Totals,
     status: Option<&v1::Status>,
@@ -98,33 +101,28 @@ pub(crate) fn recommended_setting(
     let longest = Duration::from_millis(week.longest_brief_ms);
     let avoids_marks = |status: &v1::Status| {
         let threshold = status.profile.parse().map(Profile::persistence);
-        let (_, delay) = node_mark_delay(status).unwrap_or_default();
-        status.policies.is_empty() && longest < delay.max(threshold.unwrap_or_default())
+        longest < shortest_delay(status)
+            || (status.policies.is_empty() && longest < threshold.unwrap_or_default())
     };
     if longest.is_zero() || status.is_some_and(avoids_marks) {
         return None;
     }
-    // A slower profile would spare the pods too, but would delay the detection of every crash.
-    let seconds = if longest < WAITING_POD_DELAY {
-        WAITING_POD_DELAY.as_secs()
+    // A slower profile would spare the replicas too, but would delay the detection of every crash.
+    let seconds = if longest < DEFAULT_NODE_MARK_DELAY {
+        DEFAULT_NODE_MARK_DELAY.as_secs()
     } else {
         FAILURE_MS / 1_000
     };
-    let (value, longest) = (
-        format!("nodeMarkDelay={seconds}s"),
-        age(week.longest_brief_ms),
-    );
+    let value = format!("nodeMarkDelay={seconds}s");
+    let policies = status.into_iter().flat_map(policy_delays);
+    let too_short = policies.filter(|(_, delay)| *delay <= longest);
+    let also = String::from_iter(too_short.map(|(name, _)| format!(", also in policy {name}")));
     let text = format!(
-        "Set {value}: in brief outages of up to {longest}, it would have spared the Node, but not \
-         its pods"
+        "Set {value}{also}: in brief outages of up to {}, swimlet would then mark only replicas, \
+         and no Node",
+        age(week.longest_brief_ms)
     );
     Some((value, text))
-}
-
-/// The fastest profile that ignores an outage of this length.
-pub(crate) fn fastest_profile(outage_ms: u64) -> Option<Profile> {
-    let ignores = |profile: &Profile| profile.persistence() > Duration::from_millis(outage_ms);
-    Profile::ALL.into_iter().find(ignores)
 }
 
 /// The totals of the latest days that together cover a week, or else of the whole record.
@@ -138,8 +136,10 @@ pub(crate) fn last_week(record: &History) -> Totals {
 /// Of a day that began before `from_ms`, this counts all incidents in its daily totals, and only the time
 /// that is certain to be covered.
 pub(crate) fn totals_since(record: &History, from_ms: u64) -> Totals {
-    let mut totals = Totals::default();
-    totals.from_ms = from_ms.max(record.days.first().map_or(0, |day| day.from_ms));
+    let mut totals = Totals {
+        from_ms: from_ms.max(record.days.first().map_or(0, |day| day.from_ms)),
+        ..Totals::default()
+    };
     let ends = record.days.iter().skip(1).map(|next| next.from_ms);
     for (mut day, end_ms) in record
         .days

@@ -37,15 +37,35 @@ fn overview(record: History, arguments: &[&str]) -> Overview {
     )
 }
 
+/// A week with default settings: one crash, and one pause that ends before the Node's mark.
+fn default_week() -> Overview {
+    let [mut crash, mut pause] = [incident(1, "failure", 300), incident(4, "brief", 14)];
+    (crash["marked_ms"], pause["marked_ms"]) = (json!(2_900), json!(3_100));
+    (crash["node_marked_ms"], pause["node_marked_ms"]) = (json!(40_000), Value::Null);
+    crash["kubernetes_ms"] = json!(49_000);
+    (crash["cause"], pause["cause"]) = (json!("silent"), json!("silent"));
+    (crash["ending"], pause["ending"]) = (json!("rebooted"), json!("returned"));
+    let mut status = observing();
+    status.settings = json!({ "node-mark-delay": { "value": "40s" } });
+    let record = record(7, &[crash, pause]);
+    Overview::new(record, Some(&status), &Filter::default(), Timestamp::now())
+}
+
 #[test]
 fn the_guide_shows_what_history_prints() {
-    let mut crash = incident(1, "failure", 300);
-    crash["kubernetes_ms"] = json!(49_000);
-    let page = overview(record(7, &[crash, incident(4, "brief", 14)]), &[])
-        .page()
-        .plain();
-    let guide = include_str!("../../../../docs/operate/rollout.md");
+    let page = default_week().page().plain();
+    let guide = include_str!("../../../../../docs/operate/rollout.md");
     assert!(guide.contains(&page), "rollout.md should show\n{page}");
+}
+
+#[test]
+fn both_steps_are_listed_and_a_pause_that_changes_no_node_allows_enforce() {
+    let week = default_week();
+    let marks = Vec::from_iter(week.rows().into_iter().map(|row| row[2].clone()));
+    let expected = ["would: replicas 2.9 s, Node 40 s", "would: replicas 3.1 s"];
+    assert_eq!(marks, expected);
+    assert_eq!(week.totals.gained_ms, 46_100);
+    assert_eq!(week.advice.action, Action::Enforce);
 }
 
 #[test]
@@ -109,7 +129,16 @@ fn a_node_mark_delay_is_advised_where_brief_outages_were_marked() {
         Advice::new(&record, Some(&from_value(status).unwrap())).text
     };
     let delayed = json!({ "settings": { "node-mark-delay": { "value": "40s" } } });
+    let with_policy = |delay_s: Value, nodes: u64| {
+        let mut status = delayed.clone();
+        status["policies"] =
+            json!([{ "name": "db", "nodes": nodes, "node_mark_delay_s": delay_s }]);
+        status
+    };
     for (away_s, status, expected) in [
+        (14, with_policy(Value::Null, 1), "switch to enforce"),
+        (14, with_policy(json!(0), 0), "switch to enforce"),
+        (14, with_policy(json!(0), 1), "=40s, also in policy db:"),
         (3, json!({ "profile": "fast" }), "nodeMarkDelay=40s"),
         (14, json!({ "profile": "default" }), "nodeMarkDelay=40s"),
         (14, json!({ "profile": "cautious" }), "switch to enforce"),
@@ -120,7 +149,7 @@ fn a_node_mark_delay_is_advised_where_brief_outages_were_marked() {
         ),
         (15, json!({ "profile": "cautious" }), "nodeMarkDelay=40s"),
         (39, delayed.clone(), "switch to enforce"),
-        (40, delayed, "nodeMarkDelay=50s"),
+        (40, delayed.clone(), "nodeMarkDelay=50s"),
     ] {
         let text = advice(away_s, status);
         assert!(text.contains(expected), "{away_s} s: {text}");
@@ -140,7 +169,7 @@ fn filters_change_the_totals_but_not_the_advice() {
         [recent.advice.action, named.advice.action],
         [Action::Investigate; 2]
     );
-    let page = named.page().plain();
+    let page = Vec::from_iter(named.page().plain().split_whitespace()).join(" ");
     assert!(
         page.contains("45 s of that is an estimate") && page.contains("110 failures"),
         "{page}"
@@ -163,14 +192,41 @@ fn a_mark_without_earlier_evidence_gets_no_time() {
         ),
         (
             json!({ "marked_ms": 0, "node_marked_ms": 0, "enforced": true }),
-            ["marked", "-", "?"],
+            ["Node marked", "-", "?"],
         ),
         (
             json!({ "kubernetes_ms": 400, "away_ms": 12_000 }),
             ["-", "0.4 s", "12 s"],
         ),
+        (
+            json!({ "marked_ms": 2_900, "pods_left_ms": 3_000, "pods_restored_ms": 9_500, "enforced": true }),
+            ["replicas 3.0 s, restored 9.5 s", "-", "?"],
+        ),
+        (
+            json!({ "marked_ms": 2_900, "node_marked_ms": 40_000, "pods_left_ms": 40_100, "enforced": true }),
+            ["decided 2.9 s, Node 40 s", "-", "?"],
+        ),
+        (
+            json!({ "verdict": "Unreachable", "rule": "Paused", "kubernetes_ms": 45_000 }),
+            ["suppressed (Paused)", "45 s", "?"],
+        ),
     ] {
         assert_eq!(row(&from_value(times).unwrap())[2..5], cells);
+    }
+}
+
+#[test]
+fn a_crash_a_hang_and_a_drained_reboot_each_have_their_cause() {
+    for (cause, ending, planned, expected) in [
+        ("silent", "rebooted", false, "crash"),
+        ("hang", "rebooted", false, "hang"),
+        ("shutdown", "rebooted", true, "planned reboot"),
+        ("silent", "unknown", false, "silent host"),
+        ("silent", "returned", false, "pause or network"),
+        ("", "from a later release", false, "not known"),
+    ] {
+        let incident = json!({ "cause": cause, "ending": ending, "planned": planned });
+        assert_eq!(row(&from_value(incident).unwrap())[6], expected);
     }
 }
 
@@ -183,7 +239,7 @@ fn a_malformed_incident_stays_one_line_of_text() {
     let page = overview(record(1, &[odd.clone(), odd]), &[]).page().plain();
     let line = page.lines().nth(1).unwrap();
     assert!(
-        line.contains("\\u{1b}[2J") && line.ends_with("failure"),
+        line.contains("\\u{1b}[2J") && line.ends_with("failure  not known"),
         "{page}"
     );
 }

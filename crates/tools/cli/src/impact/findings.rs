@@ -4,10 +4,11 @@ use std::rc::Rc;
 
 use swimlet_api::v1::connections::CLOSED_WITHIN;
 
+use super::dns::SHORT_TTL_S;
 use super::forecast::{Failure, Forecast, Recovery, serves_api};
 use super::kube_proxy::{KubeProxy, RETRANSMIT_S, Route};
 use super::report::Outage::{self, DependsOnProxy, NotChecked, Timed, UntilNodeReturns};
-use super::report::{BRIEF_S, BlastRadius, Cause, Compared, Finding};
+use super::report::{BRIEF_S, BlastRadius, Cause, Compared, Finding, Steps};
 use super::settings::Cleaner;
 use super::snapshot::Lease;
 use super::timeline::Detector;
@@ -57,8 +58,9 @@ impl<'a> Assessment<'a> {
             findings.extend(self.workload(lost));
             for replica in lost {
                 let services = replica.services.iter();
-                let stale = services.filter(|service| service.publishes_unready);
+                let stale = services.clone().filter(|service| service.publishes_unready);
                 findings.extend(stale.map(|service| self.stale_endpoint(replica, service)));
+                findings.extend(services.filter_map(|service| self.stale_record(replica, service)));
             }
         }
         for node in failure.nodes {
@@ -72,7 +74,7 @@ impl<'a> Assessment<'a> {
     }
 
     /// Returns how long Services send new requests to the lost pods; `None` without a control plane.
-    pub(super) fn new_requests(&self) -> Option<Compared<Outage>> {
+    pub(super) fn new_requests(&self) -> Option<Steps> {
         let Failure {
             settings, snapshot, ..
         } = self.failure;
@@ -81,10 +83,19 @@ impl<'a> Assessment<'a> {
         } else {
             Timed(0)
         };
-        let outages = self.outages(&self.forecasts, |forecast| {
-            self.routes_updated(forecast).max(at_least)
-        });
-        self.failure.control_plane.is_none().then_some(outages)
+        let steps = Steps {
+            outages: self.outages(&self.forecasts, |forecast| {
+                self.routes_updated(forecast).max(at_least)
+            }),
+            replicas: self.outages(&self.forecasts, |forecast| {
+                self.replica_routes_updated(forecast).max(at_least)
+            }),
+            node_marked: self.outages(&self.forecasts, |forecast| {
+                let marked_s = forecast.timelines.values().map(|node| node.marked_s);
+                Timed(marked_s.max().unwrap_or_default())
+            }),
+        };
+        self.failure.control_plane.is_none().then_some(steps)
     }
 
     fn outages(
@@ -253,6 +264,25 @@ impl<'a> Assessment<'a> {
         finding
     }
 
+    /// The finding for a headless Service. Without a control plane, its records never change.
+    fn stale_record(&self, replica: &Replica, service: &Service) -> Option<Finding> {
+        if !service.depends_on_dns() || self.failure.control_plane.is_some() {
+            return None;
+        }
+        let name = format!("Service {}/{}", replica.workload.namespace, service.name);
+        let ttl_s = self.failure.settings.dns_ttl.seconds();
+        let detail =
+            format!("it is headless, and DNS caches keep a lost pod's address for up to {ttl_s} s");
+        let mut finding = self.finding(name, BlastRadius::Part, |forecast| {
+            let expired_s = forecast.endpoint_s(replica) + ttl_s;
+            Recovery::new(Timed(expired_s), Cause::DnsCache, &detail)
+        });
+        if ttl_s <= SHORT_TTL_S {
+            finding.change = None;
+        }
+        Some(finding)
+    }
+
     /// Returns `None` for swimlet's own Leases, which are part of the timeline.
     fn leader(&self, lease: &Lease) -> Option<Finding> {
         let (failure, duration_s) = (self.failure, lease.duration_s);
@@ -296,7 +326,8 @@ impl<'a> Assessment<'a> {
             let (seconds, detail) = match cleaned_s(forecast) {
                 Ok(seconds) => (
                     seconds,
-                    "the connection cleaner waits for the Node's mark".to_owned(),
+                    "except for replicas, the connection cleaner waits for the Node's mark"
+                        .to_owned(),
                 ),
                 Err(why) => (
                     RETRANSMIT_S,
@@ -333,15 +364,23 @@ impl<'a> Assessment<'a> {
 
     /// Returns when the lost pods have left their endpoints, and the rules of a known kube-proxy.
     fn routes_updated(&self, forecast: &Forecast) -> Outage {
+        let lost = self.failure.replicas.values().flatten();
+        let serving = lost.filter(|pod| pod.services.iter().any(|it| !it.publishes_unready));
+        let left = serving.map(|pod| Timed(forecast.endpoint_s(pod)));
+        left.fold(self.replica_routes_updated(forecast), Outage::max)
+    }
+
+    /// Like [`Self::routes_updated`], for the pods that do not wait for their Node.
+    fn replica_routes_updated(&self, forecast: &Forecast) -> Outage {
         let timelines = forecast.timelines.values();
-        let endpoints_s = timelines.clone().map(|timeline| timeline.endpoints_s).max();
+        let endpoints_s = timelines.clone().map(|node| node.replica_endpoints_s).max();
         let disconnected_s = match self.affected_kube_proxy().map(|proxy| (proxy, proxy.route)) {
             None => 0,
             Some((_, Route::Node(_))) => return UntilNodeReturns,
             // Connections to the API port do not wait for the node mark delay.
             Some((proxy, Route::LocalProxy)) if cleaned_s(forecast).is_ok() => {
-                let marked_s = timelines.map(|timeline| timeline.pods_marked_s).max();
-                (proxy.stuck_s()).min(marked_s.unwrap_or_default() + CLOSED_WITHIN.as_secs())
+                let silent_s = timelines.map(|timeline| timeline.silent_s).max();
+                (proxy.stuck_s()).min(silent_s.unwrap_or_default() + CLOSED_WITHIN.as_secs())
             }
             Some((proxy, Route::LocalProxy)) => proxy.stuck_s(),
             Some((proxy, Route::Shared)) => {

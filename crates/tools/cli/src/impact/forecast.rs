@@ -11,7 +11,7 @@ use super::report::{BRIEF_S, Cause};
 use super::settings::Settings;
 use super::snapshot::Snapshot;
 use super::timeline::{Crash, Detector, Timeline};
-use super::workload::{Controller, NodeId, Obstacle, Replica, Step};
+use super::workload::{Controller, Marked, NodeId, Obstacle, Replica, Step};
 use crate::objects::{Node, TOLERATION_MIN_S};
 use crate::text::{as_u64, count};
 
@@ -110,6 +110,20 @@ impl<'a> Failure<'a> {
         (lost.len() == self.snapshot.replicas[workload].len()).then_some(lost)
     }
 
+    /// Whether swimlet marks the pod at its first step, and not with the Node.
+    fn leaves_early(&self, replica: &Replica) -> bool {
+        let covers =
+            |other: &Rc<Replica>| other.owner == replica.owner && !self.nodes.contains(&other.node);
+        match replica.marked {
+            Marked::WithNode => false,
+            Marked::Early => true,
+            Marked::IfReplicated => {
+                let mut siblings = self.snapshot.replicas[&replica.workload.id].iter();
+                !self.settings.lacks_workload_access() && siblings.any(covers)
+            }
+        }
+    }
+
     pub(super) fn obstacle(&self, replica: &Replica) -> Option<Obstacle> {
         let any_survivor = |fits: &dyn Fn(&Node) -> bool| {
             self.snapshot.nodes.iter().enumerate().any(|(id, node)| {
@@ -126,7 +140,9 @@ impl<'a> Failure<'a> {
             affinities.all(|affinity| node.matches(affinity)) && allows(node)
         };
         *replica.obstacle.get_or_init(|| {
-            if replica.workload.controller == Controller::Node || !any_survivor(&allows) {
+            let is_bound =
+                replica.workload.controller == Controller::Node || replica.names_its_node;
+            if is_bound || !any_survivor(&allows) {
                 Some(Obstacle::NoOtherNode)
             } else {
                 (!any_survivor(&mounts)).then_some(Obstacle::LocalVolume)
@@ -182,7 +198,7 @@ impl<'a> Failure<'a> {
             Some(Obstacle::NoOtherNode) => (
                 UntilNodeReturns,
                 Cause::NoOtherNode,
-                "no other node may run the pod",
+                replica.why_no_other_node(),
             ),
             Some(Obstacle::LocalVolume) => (
                 UntilNodeReturns,
@@ -291,6 +307,16 @@ impl<'a> Forecast<'a> {
         Recovery {
             webhook: Some(slowest),
             ..Recovery::new(outage, Cause::BlockedByWebhook, detail)
+        }
+    }
+
+    /// Returns when the pod leaves the EndpointSlices that follow its readiness.
+    pub(super) fn endpoint_s(&self, replica: &Replica) -> u64 {
+        let timeline = &self.timelines[&replica.node];
+        if self.failure.leaves_early(replica) {
+            timeline.replica_endpoints_s
+        } else {
+            timeline.endpoints_s
         }
     }
 
@@ -403,7 +429,7 @@ impl<'a> Forecast<'a> {
             .min(collected.plus(if_attached(FORCE_DETACH_S)));
         if let Some((job, lost)) = self.failure.job(replica) {
             let back_off_s = job.back_off_s(lost);
-            let backed_off = Timed(self.timelines[&replica.node].pods_marked_s + back_off_s);
+            let backed_off = Timed(self.timelines[&replica.node].marked_s + back_off_s);
             let back_off = format!(
                 "the Job controller backs off for {} after {}",
                 Timed(back_off_s),

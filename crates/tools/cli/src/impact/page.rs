@@ -46,8 +46,13 @@ pub(super) fn of(report: &Report, scope: &Scope) -> Page {
             Some(node) => (count(requests.count, "node"), format!(" (as for {node})")),
             None => ("Services".to_owned(), String::new()),
         };
-        let text = format!("{}{example}", requests.outages);
+        let text = format!("{}{example}", requests.steps.outages);
         page.row(&label, &text, Tone::Plain);
+        if let Some([replicas, node]) = requests.steps.if_apart_s() {
+            let text =
+                format!("replicas after {replicas} s; the Node and other pods after {node} s");
+            page.row("", &text, Tone::Plain);
+        }
     }
     let shown = report
         .assumptions

@@ -42,7 +42,19 @@ pub(super) struct NewRequests {
     /// The node of the first, in a ranking.
     pub(super) node: Option<String>,
     #[serde(flatten)]
+    pub(super) steps: Steps,
+}
+
+/// When the lost pods get no new requests, and the two steps that lead there.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(super) struct Steps {
+    /// For the last of the lost pods that are in a Service.
+    #[serde(flatten)]
     pub(super) outages: Compared<Outage>,
+    /// For replicas alone.
+    pub(super) replicas: Compared<Outage>,
+    /// When the Node is marked, which all other pods wait for.
+    pub(super) node_marked: Compared<Outage>,
 }
 
 #[derive(Debug, Serialize)]
@@ -134,6 +146,7 @@ pub(super) enum Cause {
     UnknownVolume,
     UnknownJob,
     PublishesNotReady,
+    DnsCache,
     LeaderLease,
     OpenConnections,
 }
@@ -142,7 +155,7 @@ pub(super) enum Cause {
 #[derive(Default)]
 pub(super) struct Ranking {
     worst: BTreeMap<String, Finding>,
-    new_requests: BTreeMap<Severity, NewRequests>,
+    new_requests: BTreeMap<(Severity, Option<[u64; 2]>), NewRequests>,
 }
 
 impl Ranking {
@@ -151,7 +164,7 @@ impl Ranking {
         &mut self,
         node: Option<&str>,
         findings: Vec<Finding>,
-        new_requests: Option<Compared<Outage>>,
+        new_requests: Option<Steps>,
     ) {
         let node = || node.map(str::to_owned);
         let severity = |finding: &Finding| (!finding.partial, finding.outages.severity());
@@ -162,12 +175,13 @@ impl Ranking {
                 self.worst.insert(finding.workload.clone(), finding);
             }
         }
-        if let Some(outages) = new_requests {
-            let entry = self.new_requests.entry(outages.severity());
+        if let Some(steps) = new_requests {
+            let result = (steps.outages.severity(), steps.if_apart_s());
+            let entry = self.new_requests.entry(result);
             let first = || NewRequests {
                 count: 0,
                 node: node(),
-                outages,
+                steps,
             };
             entry.or_insert_with(first).count += 1;
         }
@@ -217,6 +231,18 @@ impl Report {
     pub(super) fn show_all_assumptions(&mut self) {
         for assumption in &mut self.assumptions {
             assumption.is_shown = true;
+        }
+    }
+}
+
+impl Steps {
+    /// Returns the times that the text shows for the two steps, if replicas are known to leave first.
+    pub(super) fn if_apart_s(&self) -> Option<[u64; 2]> {
+        match (self.replicas.shown(), self.node_marked.shown()) {
+            (Outage::Timed(replicas), Outage::Timed(node)) if replicas < node => {
+                Some([replicas, node])
+            }
+            _ => None,
         }
     }
 }
@@ -330,6 +356,10 @@ impl Cause {
             Self::UnknownVolume => "run this again with permission to list persistentvolumes",
             Self::UnknownJob => "run this again with permission to list jobs",
             Self::PublishesNotReady => "give clients a Service without publishNotReadyAddresses",
+            Self::DnsCache => {
+                "set CoreDNS's ttl to 5, or give clients a Service with a cluster IP: \
+                 docs/operate/shorten-outage.md#shorten-dns-caching"
+            }
             Self::LeaderLease if partial => "shorten the Lease to 15 s",
             Self::LeaderLease => {
                 "run a standby elsewhere, and shorten the Lease if it exceeds 15 s"

@@ -7,11 +7,11 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, ListParams};
 use swimlet_api::v1::{self, connections::Connections};
-use swimlet_cluster::watches::regime::Controller;
-use swimlet_cluster::writes::pods::{PodSelectors, WAITING_POD_DELAY};
+use swimlet_cluster::{PodSelectors, WAITING_POD_DELAY};
+use swimlet_judge::{DEFAULT_NODE_MARK_DELAY, IN_TREE_GRACE};
 use swimlet_policy::{Defaults, Mode, NodeLivenessPolicy, Profile, resolve};
-use swimlet_verdict::constants::IN_TREE_GRACE;
 
+use super::dns::Ttl;
 use super::kube_proxy::{KubeProxy, Route};
 use super::report::{Assumption, NEVER_S};
 use super::snapshot::Snapshot;
@@ -33,6 +33,7 @@ pub(super) struct Settings {
     /// `None` if it could not be read.
     pub(super) swimlet: Option<Installation>,
     kube_proxy: Result<Option<KubeProxy>, Unreadable>,
+    pub(super) dns_ttl: Ttl,
 }
 
 pub(super) struct Installation {
@@ -44,10 +45,10 @@ pub(super) struct Installation {
     pub(super) cleaner: Cleaner,
     /// Selects the pods that wait for their Node by default.
     waiting_pods: PodSelectors,
-    /// Whether proof that a machine is off ends its node mark delay.
-    pub(super) proof_ends_delay: bool,
     /// Whether heartbeat requests are neither turned off nor failing.
     requests_work: bool,
+    /// Whether the aggregators may not read all the workloads that show which pods are replicas.
+    lacks_workload_access: bool,
     pub(super) policies: Vec<NodeLivenessPolicy>,
     /// The nodes whose agent answers.
     pub(super) monitored: BTreeSet<String>,
@@ -83,10 +84,11 @@ impl Settings {
             let swimlet = Installation::gather(cluster, &discovery, &snapshot.nodes).await;
             (discovery, swimlet)
         };
-        let ((discovery, swimlet), managers, kube_proxy) = tokio::join!(
+        let ((discovery, swimlet), managers, kube_proxy, dns_ttl) = tokio::join!(
             installation,
             cluster.call(pods.list(&managers)),
             KubeProxy::gather(cluster, snapshot),
+            Ttl::gather(cluster),
         );
         if let Err(why) = &swimlet {
             snapshot
@@ -94,13 +96,17 @@ impl Settings {
                 .push(format!("swimlet's settings: {why}"));
         }
         let managers = managers.map(|pods| pods.items).unwrap_or_default();
-        let (flags, mixed) = (Controller::of(&managers), backstop::are_mixed(&managers));
+        let (flags, mixed) = (
+            swimlet_cluster::controller_of(&managers),
+            backstop::are_mixed(&managers),
+        );
         Self {
             namespace: cluster.namespace.clone(),
             now: cluster.now(),
             backstop: backstop::with_flags(discovery.best_status(), flags, mixed),
             swimlet: swimlet.ok(),
             kube_proxy,
+            dns_ttl,
         }
     }
 
@@ -133,6 +139,10 @@ impl Settings {
         self.swimlet.as_ref().map(|swimlet| swimlet.cleaner)
     }
 
+    pub(super) fn lacks_workload_access(&self) -> bool {
+        (self.swimlet.as_ref()).is_some_and(|swimlet| swimlet.lacks_workload_access)
+    }
+
     pub(super) fn waiting_pods(&self) -> PodSelectors {
         let swimlet = self.swimlet.as_ref();
         swimlet.map_or_else(PodSelectors::default, |swimlet| {
@@ -155,6 +165,15 @@ impl Settings {
             let policy = resolve(&swimlet.policies, &node.metadata.labels);
             policy.mode(swimlet.defaults) == Mode::Observe
         })
+    }
+
+    /// Whether a pod makes the node's mark later than it is configured.
+    fn is_delayed_by_pod(&self, snapshot: &Snapshot, id: NodeId) -> bool {
+        let has_short_delay = |swimlet: &Installation| {
+            let policy = resolve(&swimlet.policies, &snapshot.nodes[id].metadata.labels);
+            policy.node_mark_delay(swimlet.node_mark_delay) < WAITING_POD_DELAY
+        };
+        snapshot.node_workloads[id].is_delayed && self.swimlet.as_ref().is_some_and(has_short_delay)
     }
 
     fn describe_state(&self) -> Option<String> {
@@ -185,20 +204,15 @@ impl Settings {
         // Until swimlet enforces, no heartbeat request may have met the webhooks.
         let may_lack_heartbeat_requests =
             lacks_heartbeat_requests || (observes && !snapshot.webhooks.is_empty());
-        let is_delayed = lost
-            .iter()
-            .any(|id| snapshot.node_workloads[*id].is_delayed);
+        let is_delayed = lost.iter().any(|id| self.is_delayed_by_pod(snapshot, *id));
         let loses_server = snapshot.control_plane.iter().any(|id| lost.contains(id));
         let knows_grace = matches!(self.backstop, Backstop::Kubernetes(_));
-        let delayed = snapshot
-            .node_workloads
-            .iter()
-            .filter(|node_workloads| node_workloads.is_delayed);
+        let delayed = (0..snapshot.nodes.len()).filter(|id| self.is_delayed_by_pod(snapshot, *id));
         let delayed_nodes = as_u64(delayed.count());
         let delayed = (delayed_nodes > 0).then(|| {
             format!(
                 "On {}, a database's pod waits {} s for its Node's mark, unless a fence device \
-                 proves the machine off; the other pods leave their Services at once.",
+                 proves the machine off; only replicas leave their Services sooner.",
                 count(delayed_nodes, "node"),
                 WAITING_POD_DELAY.as_secs()
             )
@@ -207,13 +221,20 @@ impl Settings {
                     that your pods need to pull their images and start.";
         let unclosed = "On Cilium, outside clients of a NodePort and connected UDP sockets can hang \
                         even with the connection cleaner.";
+        let no_access = self.lacks_workload_access().then(|| {
+            "The aggregators may not read all workloads, so their pods are assumed to wait for \
+             the Node; see `swimlet doctor`."
+                .to_owned()
+        });
         let requests = swimlet.map(|swimlet| swimlet.describe_requests(&snapshot.nodes));
         let all = [
             (self.describe_state(), observes || is_inactive),
             (delayed, is_delayed),
+            (no_access, true),
             (requests, may_lack_heartbeat_requests),
             (Some(self.describe_backstop()), !knows_grace),
             (self.describe_proxy(snapshot), loses_server),
+            (self.describe_dns(snapshot, lost), true),
             (Some(unclosed.to_owned()), snapshot.has_cilium),
             (Some(rest.to_owned()), true),
         ];
@@ -221,6 +242,15 @@ impl Settings {
             text.map(|text| Assumption { text, is_shown })
         };
         all.into_iter().filter_map(assumption).collect()
+    }
+
+    fn describe_dns(&self, snapshot: &Snapshot, lost: &[NodeId]) -> Option<String> {
+        let nodes = lost.iter().map(|id| &snapshot.node_workloads[*id]);
+        let replicas = nodes.flat_map(|node| &node.replicas);
+        let mut services = replicas.flat_map(|replica| &replica.services);
+        services
+            .any(|service| service.depends_on_dns())
+            .then(|| self.dns_ttl.describe())
     }
 
     fn describe_proxy(&self, snapshot: &Snapshot) -> Option<String> {
@@ -287,7 +317,9 @@ impl Installation {
         if crate::connections::is_enabled(discovery) {
             connections = discovery.query_best(cluster, "connections").await?;
         }
-        let requests = status.heartbeat_requests.as_ref();
+        // An older release has no such path, and needs no such permission.
+        let access = discovery.query_best::<v1::workloads::Workloads>(cluster, "workloads");
+        let missing_rights = access.await.ok().and_then(|access| access.missing_rights);
         let running = pods.filter(|pod| pod.status.is_some());
         Ok(Self {
             state: if status.leads && status.paused.is_none() {
@@ -299,10 +331,9 @@ impl Installation {
             node_mark_delay: node_mark_delay(status).map_or(Duration::ZERO, |(_, delay)| delay),
             marks_endpoints: status.settings["mark-endpoints"]["value"] == "true",
             waiting_pods: pod_selectors(status),
-            // That came with the same release as this setting.
-            proof_ends_delay: !status.settings["wait-for-node-selectors"].is_null(),
             requests_work: status.settings["heartbeat-requests"]["value"] != "never"
-                && requests.is_none_or(|requests| !requests.failing),
+                && !status.heartbeat_requests.failing,
+            lacks_workload_access: missing_rights.is_some_and(|missing| !missing.is_empty()),
             cleaner: Cleaner::of(&connections, &monitored),
             policies,
             monitored,
@@ -318,12 +349,12 @@ impl Installation {
         Self {
             state: State::Absent,
             defaults: defaults("observe", "default"),
-            node_mark_delay: Duration::ZERO,
+            node_mark_delay: DEFAULT_NODE_MARK_DELAY,
             marks_endpoints: true,
             cleaner: Cleaner::Off,
             waiting_pods: PodSelectors::shipped(),
-            proof_ends_delay: true,
             requests_work: true,
+            lacks_workload_access: false,
             policies: Vec::new(),
             monitored: monitored.map(|node| node.metadata.name.clone()).collect(),
         }

@@ -7,15 +7,20 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 use k8s_openapi::api::admissionregistration::v1::ValidatingWebhook;
+use k8s_openapi::api::apps::v1::{DaemonSet, DaemonSetStatus};
 use k8s_openapi::api::coordination::v1::LeaseSpec;
 use k8s_openapi::api::core::v1::{NamespaceSpec, PersistentVolumeSpec, ServiceSpec};
 use k8s_openapi::api::storage::v1::CSIDriverSpec;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::ResourceExt;
 use serde::de::DeserializeOwned;
-use swimlet_cluster::writes::pods::PodSelectors;
-use swimlet_fence::names::{TAINT_EFFECT, TAINT_KEY, TAINT_VALUE};
+use swimlet_cluster::{Leaves, PodSelectors, WorkloadKind, is_up_to_date, leaves};
+use swimlet_fence::{TAINT_EFFECT, TAINT_KEY, TAINT_VALUE};
 
 use super::job::Job;
-use super::workload::{Controller, NodeId, Owner, Replica, Service, Step, Volume, Workload};
+use super::workload::{
+    Controller, Marked, NodeId, Owner, Replica, Service, Step, Volume, Workload,
+};
 use crate::cluster::Cluster;
 use crate::fencing::Unreadable;
 use crate::objects::{Labels, Metadata, Node, Object, Pod};
@@ -48,14 +53,14 @@ pub(super) struct Snapshot {
     /// By `namespace/claim`.
     volumes: HashMap<String, Rc<Volume>>,
     namespaces: HashMap<String, Labels>,
+    /// By `namespace/name`.
+    daemon_sets: HashMap<String, (ObjectMeta, DaemonSetStatus)>,
 }
 
 #[derive(Default)]
 pub(super) struct NodeWorkloads {
     pub(super) replicas: Vec<Rc<Replica>>,
     pub(super) leases: Vec<Lease>,
-    /// Whether one of its pods stays Ready until the Node is marked.
-    pub(super) has_waiting_pod: bool,
     /// Whether one of its pods delays the Node's mark.
     pub(super) is_delayed: bool,
     /// Whether its kubelet renews a Lease at least as often as by default.
@@ -135,6 +140,7 @@ impl Snapshot {
         )
         .await;
         self.read_volumes(cluster).await;
+        self.read_daemon_sets(cluster).await;
         let names = self.nodes.iter().map(|node| node.metadata.name.clone());
         let nodes: HashMap<_, NodeId> = names.zip(0..).collect();
         let add = |this: &mut Self, pod: Pod| {
@@ -142,9 +148,8 @@ impl Snapshot {
             if let Some(node) = nodes.get(&pod.spec.node_name).filter(|_| pod.is_ready()) {
                 let (labels, annotations) = (&pod.metadata.labels, &pod.metadata.annotations);
                 let node_workloads = &mut this.node_workloads[*node];
-                node_workloads.has_waiting_pod |= waiting.waits(labels, annotations);
                 node_workloads.is_delayed |= waiting.delays_node(labels, annotations);
-                this.add_pod(pod, *node);
+                this.add_pod(pod, *node, waiting);
             }
         };
         if !self.read(cluster, "/api/v1/pods", "workloads", add).await {
@@ -265,12 +270,40 @@ impl Snapshot {
             .await;
     }
 
-    fn add_pod(&mut self, pod: Pod, node: NodeId) {
+    async fn read_daemon_sets(&mut self, cluster: &Cluster) {
+        let add = |this: &mut Self, set: DaemonSet| {
+            let name = format!("{}/{}", set.namespace().unwrap_or_default(), set.name_any());
+            let status = set.status.unwrap_or_default();
+            this.daemon_sets.insert(name, (set.metadata, status));
+        };
+        self.read(cluster, "/apis/apps/v1/daemonsets", "rollouts", add)
+            .await;
+    }
+
+    fn marked(&self, pod: &Pod, waiting: &PodSelectors) -> Marked {
+        let metadata = pod.metadata.to_object_meta();
+        let is_current = |name: &str| {
+            let set = (self.daemon_sets).get(&format!("{}/{name}", pod.metadata.namespace));
+            set.is_some_and(|(set, status)| is_up_to_date(&metadata, set, status))
+        };
+        match leaves(&metadata, pod.spec.has_claim_or_gate(), waiting) {
+            Leaves::Early => Marked::Early,
+            Leaves::IfReplicated(kind, owner)
+                if kind != WorkloadKind::DaemonSet || is_current(&owner.name) =>
+            {
+                Marked::IfReplicated
+            }
+            Leaves::IfReplicated(..) | Leaves::WithNode => Marked::WithNode,
+        }
+    }
+
+    fn add_pod(&mut self, pod: Pod, node: NodeId, waiting: &PodSelectors) {
         let Some(owner) = Owner::of(&pod) else {
             return;
         };
         let namespace = &pod.metadata.namespace;
         let id = format!("{} {namespace}/{}", owner.kind, owner.name);
+        let names_its_node = owner.has_template() && pod.names_its_node();
         let sibling = self.replicas.get(&id).and_then(|replicas| replicas.first());
         let claims = pod
             .spec
@@ -295,11 +328,14 @@ impl Snapshot {
                 |sibling| Rc::clone(&sibling.workload),
             ),
             node,
+            names_its_node,
             evicted_after_s: pod.spec.evicted_after_s(),
             tolerates_fence: pod
                 .spec
                 .toleration(TAINT_KEY, TAINT_VALUE, TAINT_EFFECT)
                 .is_some(),
+            marked: self.marked(&pod, waiting),
+            owner: pod.metadata.controller().map(|owner| owner.name.clone()),
             volumes: volumes.collect(),
             services: self.services_of(&pod.metadata),
             obstacle: OnceCell::new(),

@@ -2,7 +2,9 @@
 
 mod control_plane;
 mod controllers;
+mod dns;
 mod heartbeat_requests;
+mod steps;
 mod text;
 
 use serde::Serialize;
@@ -51,7 +53,7 @@ fn pod(kind: &str, app: &str, node: &str) -> Value {
 struct MockCluster(Value);
 
 impl MockCluster {
-    /// swimlet enforces in three zones. `web` and `db` each have one pod, on `a1`.
+    /// swimlet enforces in three zones, without a node mark delay. `web` and `db` each have one pod, on `a1`.
     fn new() -> Self {
         let node = |name: &str| json!({ "metadata": { "name": name, "labels": { ZONE_LABEL: name[..1] } }, "status": ready() });
         Self(json!({
@@ -62,6 +64,7 @@ impl MockCluster {
             "token": { "status": { "token": "t", "expirationTimestamp": "2030-01-01T00:00:00Z" } },
             "status": { "leads": true, "mode": "enforce" },
             "verdicts": { "nodes": NODES.map(|name| json!({ "name": name, "verdict": "Alive" })) },
+            "workloads": { "missing_rights": [] },
             "kube-proxy": 404,
         }))
     }
@@ -165,7 +168,7 @@ impl MockCluster {
 
     async fn new_requests(&self, node: &str) -> [Outage; 2] {
         let report = self.report(Scope::Node(node.into())).await.unwrap();
-        let outages = report.new_requests[0].outages;
+        let outages = report.new_requests[0].steps.outages;
         [outages.kubernetes, outages.swimlet]
     }
 
@@ -413,10 +416,11 @@ async fn enforce_mode_is_estimated_until_swimlet_enforces() {
     };
     assert_eq!(enforced(&MockCluster::new()).await, None);
     let absent = MockCluster::new().with("aggregators", json!([]));
-    for mock in [&absent, &MockCluster::new().with("status.mode", "observe")] {
-        assert_eq!(enforced(mock).await, Some(Timed(311)));
-        let row = "Kubernetes alone: 356 s; with swimlet in enforce mode: 311 s";
-        assert!(mock.text().await.contains(row));
+    let observing = MockCluster::new().with("status.mode", "observe");
+    for (mock, seconds) in [(&absent, 346), (&observing, 311)] {
+        assert_eq!(enforced(mock).await, Some(Timed(seconds)));
+        let row = format!("Kubernetes alone: 356 s; with swimlet in enforce mode: {seconds} s");
+        assert!(mock.text().await.contains(&row));
     }
     assert!(absent.text().await.contains("swimlet is not installed"));
     let windows = json!({ "kubernetes.io/os": "windows" });
@@ -427,7 +431,9 @@ async fn enforce_mode_is_estimated_until_swimlet_enforces() {
 #[tokio::test]
 async fn a_database_pod_delays_its_node_unless_there_is_proof() {
     let role = json!({ "cnpg.io/podRole": "instance" });
+    let service = object("db", json!({ "selector": role }));
     let released = MockCluster::new().with("pods.1.metadata.labels", role);
+    let released = released.with("services", [service]);
     let setting = "status.settings.wait-for-node-selectors.value";
     let mock = released.with(setting, "cnpg.io/podRole=instance");
     assert_eq!(mock.swimlet(WEB).await, Timed(346));
@@ -444,10 +450,9 @@ async fn a_database_pod_delays_its_node_unless_there_is_proof() {
     }
     let delay = "status.settings.node-mark-delay.value";
     let delayed = exempt.with(delay, "40s");
-    assert_eq!(delayed.new_requests("a1").await[1], Timed(5));
-    assert_eq!(delayed.fenced().swimlet(DB).await, Timed(8));
-    let released = released.with(delay, "40s").fenced();
-    assert_eq!(released.swimlet(DB).await, Timed(43));
+    assert_eq!(delayed.new_requests("a1").await[1], Timed(3));
+    assert_eq!(delayed.fenced().swimlet(DB).await, Timed(6));
+    assert!(!mock.with(delay, "40s").text().await.contains("a database"));
 }
 
 #[tokio::test]
@@ -523,7 +528,8 @@ async fn what_cannot_be_read_is_not_checked() {
         mock.report(Scope::AnyNode).await.unwrap().not_checked,
         [""; 0]
     );
-    let lists = "nodes pods services leases namespaces csidrivers validatingwebhookconfigurations";
+    let lists = "nodes pods services leases namespaces csidrivers daemonsets \
+                 validatingwebhookconfigurations";
     let inputs = "persistentvolumes aggregators token verdicts connections nodelivenesspolicies";
     for key in lists.split(' ').chain(inputs.split(' ')) {
         let report = mock.with(key, 403).report(Scope::AnyNode).await.unwrap();
@@ -566,6 +572,10 @@ async fn no_command_loses_a_toleration_or_contains_shell_syntax() {
         (
             "pods.0.metadata.labels",
             json!({ "pod-template-hash": "5d8f", "app.kubernetes.io/managed-by": "an-operator" }),
+        ),
+        (
+            "pods.0.metadata.labels",
+            json!({ "pod-template-hash": "5d8f", "app.kubernetes.io/managed-by": "Helm" }),
         ),
     ] {
         let report = MockCluster::new()

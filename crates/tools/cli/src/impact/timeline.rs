@@ -3,14 +3,10 @@
 use std::collections::BTreeSet;
 
 use swimlet_api::v1::connections::CLOSED_WITHIN;
-use swimlet_cluster::Hold;
-use swimlet_cluster::writes::pods::WAITING_POD_DELAY;
-use swimlet_fence::names::LEASE as FENCER;
-use swimlet_policy::{Method, MethodType, Mode, Profile, is_control_plane, resolve};
-use swimlet_verdict::constants::{
-    ECHO_FLOOR, PERSISTENCE_CAUTIOUS, PERSISTENCE_DEFAULT, PERSISTENCE_FAST, PROBE_PERIOD,
-    WITNESSES_MIN,
-};
+use swimlet_cluster::{Hold, WAITING_POD_DELAY};
+use swimlet_fence::FENCER_LEASE as FENCER;
+use swimlet_judge::{ECHO_FLOOR, PROBE_PERIOD, Profile, WITNESSES_MIN};
+use swimlet_policy::{Method, MethodType, Mode, is_control_plane, resolve};
 
 use super::settings::{Cleaner, Installation, Settings, State};
 use super::snapshot::Snapshot;
@@ -66,13 +62,17 @@ pub(super) enum Detector {
 /// What happens to one crashed node.
 #[derive(Clone, Copy)]
 pub(super) struct Timeline {
-    /// When its pods become NotReady, except those that wait for their Node.
-    pub(super) pods_marked_s: u64,
-    /// When the last of them leave their EndpointSlices.
+    /// When its replicas leave their EndpointSlices.
+    pub(super) replica_endpoints_s: u64,
+    /// When its host has been silent for long enough for the connection cleaner to act on an API server.
+    pub(super) silent_s: u64,
+    /// When the Node is marked, and its other pods become NotReady.
+    pub(super) marked_s: u64,
+    /// When those leave their EndpointSlices.
     pub(super) endpoints_s: u64,
     /// When their tolerations start to run.
     pub(super) tainted_s: u64,
-    /// When the connection cleaner closes the connections to them, or why it does not.
+    /// When the connection cleaner has closed all connections to them, or why it does not.
     pub(super) cleaned_s: Result<u64, &'static str>,
     /// When the fencer deletes them, or why it does not.
     pub(super) fenced_s: Result<u64, &'static str>,
@@ -129,47 +129,43 @@ impl<'a> Crash<'a> {
             return self.of_kubernetes(node, "fencing was not checked");
         };
         let fence = self.fence(swimlet, &node.metadata);
-        let Some(detected_s) = self.detected_s(swimlet, &node.metadata, detector) else {
+        if !self.is_marked_by_swimlet(swimlet, &node.metadata, detector) {
             return self.of_kubernetes(node, fence.err().unwrap_or(NOT_MARKED));
-        };
-        let detected_s = match (
-            swimlet.can_request_heartbeat(node),
-            node_workloads.has_default_lease,
-        ) {
-            (true, _) => detected_s,
-            (false, true) => detected_s.max(DETECTION_WITHOUT_REQUESTS_S),
-            (false, false) => detected_s.max(SLOW_LEASE_DETECTION_WITHOUT_REQUESTS_S),
-        };
+        }
         let policy = resolve(&swimlet.policies, &node.metadata.labels);
+        let profile = match policy.profile(swimlet.defaults) {
+            swimlet_policy::Profile::Fast => Profile::Fast,
+            swimlet_policy::Profile::Default => Profile::Default,
+            swimlet_policy::Profile::Cautious => Profile::Cautious,
+        };
         let mut delay = policy.node_mark_delay(swimlet.node_mark_delay);
+        let replicas_marked_s = self.detected_s(swimlet, id, profile.for_delay(delay));
+        let silent_s = self.detected_s(swimlet, id, profile);
         if node_workloads.is_delayed {
             delay = delay.max(WAITING_POD_DELAY);
         }
-        let pods_marked_s = detected_s.min(self.unknown_s());
-        let delayed_s = detected_s.max(delay.as_secs()).min(self.unknown_s());
+        let delayed_s = silent_s.max(delay.as_secs()).min(self.unknown_s());
         let released_s = fence.and_then(|(proof, fence_s)| {
             let fencer_s = self.fencer_s.ok_or("no fencer is left")?;
             let first_reading_s = match proof {
-                Proof::Device if swimlet.proof_ends_delay => pods_marked_s,
-                Proof::Device => delayed_s,
+                Proof::Device => replicas_marked_s,
                 Proof::ShutdownTaint => delayed_s + CLOUD_CHECK_S,
             };
             Ok(first_reading_s.max(fencer_s) + fence_s)
         });
         let marked_s = delayed_s.min(released_s.unwrap_or(u64::MAX));
-        let last_pod_s = if node_workloads.has_waiting_pod {
-            marked_s
-        } else {
-            pods_marked_s
-        };
-        let endpoints_s = if swimlet.marks_endpoints && is_control_plane(&node.metadata.labels) {
-            last_pod_s + CONTROL_PLANE_STEP_S
-        } else {
-            last_pod_s.max(self.controllers_s + CACHE_SYNC_S)
+        let endpoints_s = |pods_marked_s: u64| {
+            if swimlet.marks_endpoints && is_control_plane(&node.metadata.labels) {
+                pods_marked_s + CONTROL_PLANE_STEP_S
+            } else {
+                pods_marked_s.max(self.controllers_s + CACHE_SYNC_S)
+            }
         };
         Timeline {
-            pods_marked_s,
-            endpoints_s,
+            replica_endpoints_s: endpoints_s(replicas_marked_s),
+            silent_s,
+            marked_s,
+            endpoints_s: endpoints_s(marked_s),
             cleaned_s: (swimlet.cleaner.works()).map(|()| marked_s + CLOSED_WITHIN.as_secs()),
             fenced_s: released_s.map(|seconds| seconds.max(self.controllers_s)),
             ..self.after_mark(node, marked_s)
@@ -198,7 +194,9 @@ impl<'a> Crash<'a> {
             Some(Ok(())) | None => NOT_MARKED,
         };
         Timeline {
-            pods_marked_s: noticed_s,
+            replica_endpoints_s: noticed_s,
+            silent_s: noticed_s,
+            marked_s: noticed_s,
             endpoints_s: noticed_s,
             tainted_s: noticed_s + TAINT_S + TAINT_SPACING_S * as_u64(self.failed.len() - 1),
             cleaned_s: Err(why_not_cleaned),
@@ -207,13 +205,12 @@ impl<'a> Crash<'a> {
         }
     }
 
-    /// Returns when the judge finds the node unreachable; `None` if swimlet leaves it to Kubernetes.
-    fn detected_s(
+    fn is_marked_by_swimlet(
         &self,
         swimlet: &Installation,
         node: &Metadata,
         detector: Detector,
-    ) -> Option<u64> {
+    ) -> bool {
         let policy = resolve(&swimlet.policies, &node.labels);
         let enforces = match detector {
             Detector::Kubernetes => false,
@@ -226,11 +223,15 @@ impl<'a> Crash<'a> {
             State::Inactive => false,
             State::Active(hosts) => hosts.iter().any(survives),
         };
-        let threshold = match policy.profile(swimlet.defaults) {
-            Profile::Fast => PERSISTENCE_FAST.max(ECHO_FLOOR),
-            Profile::Default => PERSISTENCE_DEFAULT,
-            Profile::Cautious => PERSISTENCE_CAUTIOUS,
-        };
+        enforces
+            && has_leader
+            && swimlet.monitored.contains(&node.name)
+            && Hold::among(&node.annotations).is_none_or(|hold| !hold.stands(self.settings.now))
+    }
+
+    /// Returns when the judge finds the node unreachable by this profile, unless Kubernetes is sooner.
+    fn detected_s(&self, swimlet: &Installation, id: NodeId, profile: Profile) -> u64 {
+        let threshold = profile.persistence().max(ECHO_FLOOR);
         let threshold_s = (threshold + PROBE_PERIOD).as_millis().div_ceil(1_000);
         let threshold_s = u64::try_from(threshold_s).unwrap_or(u64::MAX)
             + CONTROL_PLANE_STEP_S * u64::from(self.takes_control_plane_node);
@@ -240,11 +241,16 @@ impl<'a> Crash<'a> {
             (1, _) => 0,
             _ => SEVERAL_NODES_S,
         };
-        let marks = enforces
-            && has_leader
-            && swimlet.monitored.contains(&node.name)
-            && Hold::among(&node.annotations).is_none_or(|hold| !hold.stands(self.settings.now));
-        marks.then_some(threshold_s.max(confirmed_s))
+        let kubelet_silent_s = match (
+            swimlet.can_request_heartbeat(&self.snapshot.nodes[id]),
+            self.snapshot.node_workloads[id].has_default_lease,
+        ) {
+            (true, _) => 0,
+            (false, true) => DETECTION_WITHOUT_REQUESTS_S,
+            (false, false) => SLOW_LEASE_DETECTION_WITHOUT_REQUESTS_S,
+        };
+        let detected_s = threshold_s.max(confirmed_s).max(kubelet_silent_s);
+        detected_s.min(self.unknown_s())
     }
 
     /// Returns the earliest proof that a machine is off, and the time from it to the release.

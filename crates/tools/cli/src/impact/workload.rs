@@ -25,7 +25,7 @@ pub(super) struct Workload {
     affinity: Option<NodeSelector>,
     /// Whether it listens on its host's HTTP or HTTPS port, as some ingress controllers do.
     has_web_host_port: bool,
-    /// Whether a patch of its list of tolerations loses none, and no operator reverts it.
+    /// Whether a patch of its list of tolerations loses none, and no operator or Helm release owns it.
     is_patchable: bool,
 }
 
@@ -61,13 +61,27 @@ pub(super) struct Replica {
     pub(super) name: String,
     pub(super) workload: Rc<Workload>,
     pub(super) node: NodeId,
+    /// Whether its template sets `nodeName`, and so binds every replacement to the same node.
+    pub(super) names_its_node: bool,
     pub(super) evicted_after_s: Option<u64>,
     pub(super) tolerates_fence: bool,
+    pub(super) marked: Marked,
+    /// The name of its direct controller, such as one of a Deployment's ReplicaSets.
+    pub(super) owner: Option<String>,
     /// `None` if one of its volumes could not be read.
     pub(super) volumes: Option<Vec<Rc<Volume>>>,
     pub(super) services: Vec<Rc<Service>>,
     /// Caches a search of all nodes. In one run, each node is part of only one failure.
     pub(super) obstacle: OnceCell<Option<Obstacle>>,
+}
+
+/// When swimlet marks a failed node's pod, by the aggregators' rule for replicas.
+#[derive(Clone, Copy)]
+pub(super) enum Marked {
+    WithNode,
+    Early,
+    /// Early, if its controller has a Ready pod on a node that survives.
+    IfReplicated,
 }
 
 /// Why no replacement can start elsewhere, even once the pod is gone.
@@ -101,11 +115,18 @@ pub(super) struct Owner<'a> {
 }
 
 impl<'a> Owner<'a> {
+    /// Whether a replacement is a copy of the same template. An operator may choose another node.
+    pub(super) const fn has_template(&self) -> bool {
+        matches!(
+            self.controller,
+            Controller::Replicas | Controller::StatefulSet | Controller::Job
+        )
+    }
+
     /// Returns `None` for a pod that only serves its own node, and has an owner to itself.
     pub(super) fn of(Pod { metadata, spec, .. }: &'a Pod) -> Option<Self> {
         let stem = |name: &'a str, suffix: &str| name.strip_suffix(suffix)?.strip_suffix('-');
-        let mut owners = metadata.owner_references.iter();
-        let Some(owner) = owners.find(|owner| owner.controller == Some(true)) else {
+        let Some(owner) = metadata.controller() else {
             return Some(Self {
                 kind: "Pod",
                 name: &metadata.name,
@@ -167,7 +188,8 @@ impl Workload {
             has_web_host_port: spec.host_ports().any(|port| matches!(port, 80 | 443)),
             is_patchable: owner.kind == "Deployment"
                 && spec.tolerations.iter().all(is_default)
-                && !manager.contains("operator"),
+                && !manager.contains("operator")
+                && manager != "Helm",
         }
     }
 
@@ -202,6 +224,14 @@ impl Replica {
         volumes.any(|volume| volume.is_exclusive)
     }
 
+    pub(super) const fn why_no_other_node(&self) -> &'static str {
+        if self.names_its_node {
+            "its template sets nodeName, so every replacement is bound to the failed node"
+        } else {
+            "no other node may run the pod"
+        }
+    }
+
     /// Whether its replacement has the same identity, and so waits for its deletion.
     pub(super) fn has_identity(&self) -> bool {
         matches!(
@@ -223,6 +253,11 @@ impl Replica {
 }
 
 impl Service {
+    /// Whether clients learn from DNS, and not from a Service proxy, that a pod is not Ready.
+    pub(super) const fn depends_on_dns(&self) -> bool {
+        self.is_headless && !self.publishes_unready
+    }
+
     pub(super) fn new(metadata: &Metadata, spec: ServiceSpec, webhooks: Vec<usize>) -> Self {
         let serves_dns = spec.ports.iter().flatten().any(|port| port.port == 53);
         Self {

@@ -10,8 +10,7 @@ use kube::client::Body;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde_json::Value;
-use swimlet_cluster::connection::kubeconfig;
-use swimlet_cluster::{Fault, client_of};
+use swimlet_cluster::{client_of, proxy_to, without_login};
 
 use super::{REFRESH_TOKEN, Settings};
 
@@ -59,6 +58,11 @@ pub(super) async fn refresh(settings: &Settings) -> anyhow::Result<Tokens> {
     let text = |key: &str| body[key].as_str().unwrap_or_default().to_owned();
     if status.is_client_error() {
         let reason = format!("{status} {} {}", text("error"), text("error_description"));
+        // Some providers quote what they reject.
+        let sent = [refresh_token].into_iter().chain(secret);
+        let reason = sent.fold(reason, |reason, sent| {
+            reason.replace(sent, "***").replace(&encode(sent), "***")
+        });
         let reason: String = reason.trim().chars().take(REASON_CHARS_MAX).collect();
         bail!("{endpoint} returned {reason}; log in again");
     }
@@ -69,15 +73,19 @@ pub(super) async fn refresh(settings: &Settings) -> anyhow::Result<Tokens> {
     })
 }
 
+fn encode(text: &str) -> String {
+    byte_serialize(text.as_bytes()).collect()
+}
+
 fn basic(client_id: &str, secret: &str) -> String {
-    let [user, password] =
-        [client_id, secret].map(|part| byte_serialize(part.as_bytes()).collect::<String>());
+    let [user, password] = [client_id, secret].map(encode);
     let encoded = BASE64_STANDARD.encode(format!("{user}:{password}"));
     format!("Basic {encoded}")
 }
 
 async fn token_endpoint(settings: &Settings) -> anyhow::Result<Uri> {
-    let issuer = settings.require("idp-issuer-url")?.trim_end_matches('/');
+    let issuer = without_login(settings.require("idp-issuer-url")?);
+    let issuer = issuer.trim_end_matches('/');
     let url = format!("{issuer}/.well-known/openid-configuration");
     let url: Uri = url.parse().context("idp-issuer-url is not a URL")?;
     let (status, body) = send(settings, Request::get(&url), String::new()).await?;
@@ -109,8 +117,11 @@ async fn send(
     // The client takes the scheme and host from its configuration, and the path from the request.
     let mut config = Config::new(format!("{scheme}://{authority}").parse()?);
     config.root_cert = roots(settings)?;
-    config.proxy_url = kubeconfig::proxy_to(&url);
-    let response = client_of(config)?.send(request).await.map_err(Fault::from);
+    config.proxy_url = proxy_to(&url);
+    let response = client_of(config)?
+        .send(request)
+        .await
+        .map_err(swimlet_cluster::fault_of);
     let response = response.with_context(|| format!("cannot reach {url}"))?;
     let (parts, body) = response.into_parts();
     let body = axum::body::to_bytes(axum::body::Body::new(body), BODY_BYTES_MAX).await;

@@ -1,12 +1,12 @@
 //! A user's OIDC settings in the kubeconfig, which kubectl reads and writes too.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{ErrorKind, Read, Seek, Write};
+use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use kube::config::Kubeconfig;
+use swimlet_cluster::{kubeconfig_documents, kubeconfig_user};
 use tokio::time::sleep;
 
 use super::Settings;
@@ -34,9 +34,8 @@ impl Store {
     pub(super) fn read(&self) -> anyhow::Result<(&Path, Settings)> {
         // A pipe can be neither read again nor written.
         for file in self.files.iter().filter(|file| file.is_file()) {
-            let mut users = Kubeconfig::read_from(file)?.auth_infos.into_iter();
-            if let Some(user) = users.find(|user| user.name == self.user) {
-                let settings = user.auth_info.as_ref().and_then(Settings::of);
+            if let Some(user) = kubeconfig_user(file, &self.user)? {
+                let settings = Settings::of(&user);
                 let settings = settings.context("the kubeconfig's user no longer uses OIDC")?;
                 return Ok((file, settings));
             }
@@ -56,28 +55,31 @@ impl Store {
     }
 
     /// Writes in place, as kubectl does, so that the file keeps its owner, mode and links.
-    fn edit(&self, file: &Path, new: &[(&str, &str)]) -> anyhow::Result<()> {
-        let mut file = OpenOptions::new().read(true).write(true).open(file)?;
-        let mut text = String::new();
-        file.read_to_string(&mut text)?;
-        // Unlike `read_from`, this keeps relative paths. Unlike an untyped parse, it keeps strings
-        // that look like booleans.
-        let mut document = Kubeconfig::from_yaml(&text)?;
-        let mut users = document.auth_infos.iter_mut();
-        let provider = users
-            .find(|user| user.name == self.user)
-            .and_then(|user| user.auth_info.as_mut()?.auth_provider.as_mut())
+    fn edit(&self, path: &Path, new: &[(&str, &str)]) -> anyhow::Result<()> {
+        let mut file = OpenOptions::new().write(true).open(path)?;
+        let mut documents = kubeconfig_documents(path)?;
+        let mut users = documents
+            .iter_mut()
+            .filter_map(|document| document.get_mut("users")?.as_array_mut())
+            .flatten();
+        let settings = users
+            .find(|user| user["name"] == *self.user)
+            .and_then(|user| {
+                user.pointer_mut("/user/auth-provider/config")?
+                    .as_object_mut()
+            })
             .context("the user's auth provider is missing")?;
         if new.is_empty() {
             return Ok(());
         }
-        let new = new.iter().map(|&(key, value)| (key.into(), value.into()));
-        provider.config.extend(new);
-        // Scripts expect a token or a certificate on the line of its key.
-        let options = serde_saphyr::ser_options! { prefer_block_scalars: false };
-        let text = serde_saphyr::to_string_with_options(&document, options)?;
+        settings.extend(new.iter().map(|&(key, value)| (key.into(), value.into())));
+        let texts = documents.iter().map(|document| {
+            // Scripts expect a token or a certificate on the line of its key.
+            let options = serde_saphyr::ser_options! { prefer_block_scalars: false };
+            serde_saphyr::to_string_with_options(document, options)
+        });
+        let text = texts.collect::<Result<Vec<_>, _>>()?.join("---\n");
         // Truncating first would leave an empty kubeconfig if the write failed.
-        file.rewind()?;
         file.write_all(text.as_bytes())?;
         file.set_len(text.len() as u64)?;
         Ok(file.sync_all()?)

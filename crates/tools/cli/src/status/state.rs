@@ -1,11 +1,10 @@
 //! The first line of `swimlet status`.
 
 use swimlet_api::v1;
-use swimlet_verdict::Verdict;
+use swimlet_judge::Verdict;
 
 use super::{Overview, restricting_breakers};
 use crate::backstop::{self, Backstop, stays_unmarked};
-use crate::down::is_down;
 use crate::enforcement::all_are_enforced;
 use crate::text::{Tone, count};
 
@@ -91,16 +90,14 @@ fn undetected(overview: &Overview, status: &v1::Status, nodes: &str) -> Option<S
     Some(format!("Degraded: {nodes}; {} stays unmarked", node.name))
 }
 
-/// Counts the nodes that are down or cut off. Without the Ready conditions, the verdicts give only a
+/// Counts the nodes that are down or cut off. Without the accounts, the verdicts give only a
 /// lower bound.
 fn count_down(overview: &Overview, status: &v1::Status) -> (String, Tone) {
     let by_verdict = &status.nodes.by_verdict;
     let all = count(by_verdict.values().sum::<u32>().into(), "node");
     let Some(down) = &overview.down else {
-        let known = by_verdict
-            .iter()
-            .filter(|(verdict, _)| is_down(verdict, false));
-        let known: u32 = known.map(|(_, count)| count).sum();
+        let failures = Verdict::WRITTEN.into_iter().chain([Verdict::Withheld]);
+        let known: u32 = failures.filter_map(|it| by_verdict.get(it.as_str())).sum();
         return (format!("at least {known} of {all} down"), Tone::Warning);
     };
     let is_cut_off = |node: &&v1::Standing| {

@@ -13,7 +13,7 @@ use axum::{Json, Router};
 use rustls::ServerConfig;
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use serde_json::{Value, json};
-use swimlet_member::start::Tasks;
+use swimlet_member::Tasks;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::serde::de::DeserializeOwned;
 use kube::api::{WatchEvent, WatchParams};
 use kube::{Api, Client, Resource, ResourceExt};
-use swimlet_member::start::Tasks;
+use swimlet_member::Tasks;
 use swimlet_policy::NodeFence;
 use tokio::sync::mpsc;
 

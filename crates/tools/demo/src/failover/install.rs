@@ -12,13 +12,11 @@ use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Api, Client};
 use serde_json::{from_value, json};
 use swimlet_api::v1::AUDIENCE;
-use swimlet_fencer::config::FencerConfig;
-use swimlet_member::start::Tasks;
+use swimlet_fake_api::FakeApi;
+use swimlet_fencer::FencerConfig;
+use swimlet_member::Tasks;
 use swimlet_policy::NodeLivenessPolicy;
-use swimlet_process::random_seed;
-use swimlet_process::settings::{Errors, For, Layers};
-use swimlet_process::supervisor::serve_admin;
-use swimlet_standin::Standin;
+use swimlet_process::{Layers, SettingErrors, SettingsFor, random_seed, serve_admin};
 use tokio::net::TcpListener;
 
 use super::bmc::{self, Machine};
@@ -124,8 +122,8 @@ impl Files {
 
     /// Writes the files, and returns the fencer's settings. They ignore the environment, so the
     /// fencer knows no other cluster.
-    pub(super) async fn settings(&self, standin: &Standin) -> anyhow::Result<FencerConfig> {
-        let accounts = Api::<ServiceAccount>::namespaced(standin.client()?, NAMESPACE);
+    pub(super) async fn settings(&self, fake_api: &FakeApi) -> anyhow::Result<FencerConfig> {
+        let accounts = Api::<ServiceAccount>::namespaced(fake_api.client()?, NAMESPACE);
         let request: TokenRequest = from_value(json!({"spec": {"audiences": [AUDIENCE]}}))?;
         let params = PostParams::default();
         let issued = accounts.create_token_request("swimlet-fencer", &params, &request);
@@ -133,7 +131,7 @@ impl Files {
         let kubeconfig = json!({
             "current-context": "demo",
             "contexts": [{"name": "demo", "context": {"cluster": "demo"}}],
-            "clusters": [{"name": "demo", "cluster": {"server": standin.url().to_string()}}],
+            "clusters": [{"name": "demo", "cluster": {"server": fake_api.url().to_string()}}],
         });
         let settings = json!({
             "admin-bind": "127.0.0.1:0",
@@ -141,8 +139,8 @@ impl Files {
             "kubeconfig": self.write("kubeconfig", &kubeconfig.to_string())?,
             "token-file": self.write("token", &token)?,
         });
-        let mut errors = Errors::default();
-        let layers = Layers::of_file(For::Fencer, &settings.to_string(), &mut errors);
+        let mut errors = SettingErrors::default();
+        let layers = Layers::of_file(SettingsFor::Fencer, &settings.to_string(), &mut errors);
         FencerConfig::parse(&layers, errors).map_err(|errors| anyhow!("{errors}"))
     }
 }

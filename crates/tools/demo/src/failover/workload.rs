@@ -7,7 +7,7 @@ use k8s_openapi::api::storage::v1::VolumeAttachment;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use kube::{Api, Client, ResourceExt};
 use serde_json::{from_value, json};
-use swimlet_fence::names::TAINT_KEY;
+use swimlet_fence::TAINT_KEY;
 
 use crate::snapshot::Snapshot;
 

@@ -6,34 +6,25 @@ export const KINDS = new Map([
   ["held", "down, not marked"],
   ["suspected", "suspected by peers"],
   ["unseen", "not checked by peers"],
+  ["unknown", "not known"],
   ["alive", "alive"],
-]);
-
-const KIND_OF = new Map([
-  ["Alive", "alive"],
-  ["Unreachable", "down"],
-  ["KubeletDown", "down"],
-  ["ApiCutOff", "down"],
-  ["HeartbeatSilent", "down"],
-  ["Withheld", "held"],
 ]);
 
 /** The maximum number of zones shown. The label is free text, so each node could have its own zone. */
 const ZONES_MAX = 24;
 
-/**
- * Returns a node's display category. An unknown verdict from a newer aggregator counts as unchecked. As in `down.rs`, a
- * node is down whatever its verdict if it is Ready=Unknown, or if witnesses find its host silent.
- */
-export function kindOf(verdict, suspected, ready, silent) {
-  const kind = silent && ready !== "Unknown" ? "held" : KIND_OF.get(verdict) ?? "unseen";
-  if (ready === "Unknown" && kind !== "held") return "down";
-  return kind === "alive" && suspected ? "suspected" : kind;
+/** Returns the display category of a node's account. A node without one is up. */
+function kindOf(account, verdict) {
+  if (!account) return verdict === "Unmonitored" ? "unseen" : "alive";
+  if (account.health === "down") return account.marked === "no" ? "held" : "down";
+  return account.health === "suspect" ? "suspected" : "unseen";
 }
 
 export class Cluster {
   /** The aggregator's own state; null before the first response. */
   head = null;
+  /** Whether the aggregator says which nodes are down. Release 0.5.0 and a very new leader do not. */
+  hasAccounts = false;
   nodes = new Map();
   /** `{ name, nodes, counts }`, with the nodes in the order of their names. */
   zones = [];
@@ -56,13 +47,18 @@ export class Cluster {
       }));
     }
     let moved = live.whole || live.gone.length > 0;
-    if (live.whole) this.nodes.clear();
+    // A node keeps its object, which has its place in the grid.
+    const known = this.nodes;
+    if (live.whole) {
+      this.nodes = new Map();
+      this.hasAccounts = Boolean(live.accounts);
+    }
     for (const name of live.gone) this.nodes.delete(name);
     const changed = [];
-    const silent = new Set(live.silent);
-    for (const [name, zone, verdict, rule, ready, suspected, since] of live.nodes) {
-      let node = this.nodes.get(name);
-      if (!node) this.nodes.set(name, (node = { name, zone: null }));
+    const accounts = new Map(Object.entries(live.accounts ?? {}));
+    for (const [name, zone, verdict, rule, ready, , since] of live.nodes) {
+      const node = known.get(name) ?? { name, zone: null };
+      this.nodes.set(name, node);
       const place = live.words[zone];
       moved ||= node.zone !== place;
       node.zone = place;
@@ -70,17 +66,21 @@ export class Cluster {
       node.rule = live.words[rule];
       node.ready = live.words[ready];
       node.since = now - since;
-      // A silent host keeps its earlier verdict, so its failure counts from when the page learned of it.
-      if (!silent.has(name)) node.failedAt = node.since;
-      else if (!node.silent) node.failedAt = now;
-      node.silent = silent.has(name);
-      node.kind = kindOf(node.verdict, suspected, node.ready, node.silent);
+      node.account = accounts.get(name);
+      node.began = node.account?.for_ms == null ? null : now - node.account.for_ms;
+      node.kind = this.hasAccounts ? kindOf(node.account, node.verdict) : "unknown";
       changed.push(node);
     }
     if (moved) this.#groupByZone();
     for (const zone of this.zones) zone.counts = count(zone.nodes);
     this.counts = sum(this.zones.map((zone) => zone.counts));
     return moved ? null : changed;
+  }
+
+  /** The nodes that are down, the latest failure first. */
+  down() {
+    const down = [...this.nodes.values()].filter((node) => node.account?.health === "down");
+    return down.sort((a, b) => (b.began ?? b.since) - (a.began ?? a.since));
   }
 
   /** Rebuilds `zones`, and merges the smallest ones beyond the limit. */
@@ -112,7 +112,7 @@ function count(nodes) {
   for (const node of nodes) {
     counts[node.kind] += 1;
     if (node.kind === "alive" && node.ready !== "True") counts.unready += 1;
-    if (node.kind === "unseen" && node.verdict === "MeshCutOff") counts.cutOff += 1;
+    if (node.kind === "unseen" && node.account?.verdict === "MeshCutOff") counts.cutOff += 1;
   }
   counts.all = nodes.length;
   return counts;

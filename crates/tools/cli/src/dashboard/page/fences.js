@@ -1,10 +1,9 @@
 // The open fences. They come from the API server, so they stay current while no aggregator responds.
 
+import { describeError, request } from "./request.js";
 import { count, element, number, plain, span } from "./text.js";
 
 const EVERY_MS = 3_000;
-/** Longer than the command waits for the API server. */
-const ANSWER_WITHIN_MS = 15_000;
 const ROWS_MAX = 50;
 
 export class Fences {
@@ -14,7 +13,11 @@ export class Fences {
 
   async watch() {
     for (;;) {
-      if (!document.hidden) this.#show(await load().catch(() => ({ fences: [], error: this.root.hidden ? null : "the dashboard command does not respond" })));
+      if (!document.hidden) {
+        const { value, error } = await request("fences");
+        if (value) this.#show(value);
+        else this.note.textContent = plain(describeError(error));
+      }
       await new Promise((done) => setTimeout(done, EVERY_MS));
     }
   }
@@ -30,11 +33,6 @@ export class Fences {
     const selection = getSelection();
     if (selection.isCollapsed || !this.body.contains(selection.anchorNode)) this.body.replaceChildren(...rows.map(row));
   }
-}
-
-async function load() {
-  const answer = await fetch("fences", { signal: AbortSignal.timeout(ANSWER_WITHIN_MS) });
-  return answer.json();
 }
 
 function row(fence) {

@@ -2,7 +2,7 @@
 // frames. For the keyboard and screen readers, each zone is a listbox with one option at a time.
 
 import { KINDS } from "./cluster.js";
-import { age, element, number, plain } from "./text.js";
+import { age, count, element, label, number, plain } from "./text.js";
 
 /** A cell's size in CSS pixels, and the target height of the whole grid. */
 const CELL_MIN = 6;
@@ -24,7 +24,7 @@ function paint(context, kind, x, y, size) {
   context.clearRect(x, y, size, size);
   context.fillStyle = colours[kind];
   context.fillRect(x, y, size, size);
-  if (size < MARKED_FROM || kind === "alive") return;
+  if (size < MARKED_FROM || kind === "alive" || kind === "unknown") return;
   context.fillStyle = context.strokeStyle = colours.paper;
   const third = size / 3;
   if (kind === "down") {
@@ -106,8 +106,8 @@ class Zone {
 
   showSummary(zone) {
     this.zone = zone;
-    const { all, alive } = zone.counts;
-    const summary = alive === all ? `${number(all)} alive` : `${number(alive)} of ${number(all)} alive`;
+    const { all, alive, unknown } = zone.counts;
+    const summary = unknown > 0 ? count(all, "node") : alive === all ? `${number(all)} alive` : `${number(alive)} of ${number(all)} alive`;
     this.name.textContent = plain(zone.name);
     this.cells.setAttribute("aria-label", `${plain(zone.name)}: ${summary}. Arrow keys move, Enter shows a node's details`);
     this.summary = summary;
@@ -167,15 +167,31 @@ class Zone {
 }
 
 function describe(node) {
-  if (node.silent) return "Silent to its peers";
-  return node.kind === "suspected" ? "Suspect" : `${node.verdict}, for ${age(node.since)}`;
+  const name = label(node, node.kind !== "unknown");
+  return node.began === null ? name : `${name}, for ${age(node.began)}`;
 }
 
 export class Grid {
   #zones = [];
 
-  /** Shows the cluster under `root`; `open(name, from)` is called for a chosen node. */
-  constructor(root, legend, open) {
+  /** Whether the pointer is over the grid, and whether a new layout waits for it to leave. */
+  #isPointed = false;
+  #isOutdated = false;
+
+  /**
+   * Shows the cluster under `root`; `open(name, from)` is called for a chosen node. The elements `above` keep their
+   * height while the pointer is over the grid, so that a click opens the node that it aimed at.
+   */
+  constructor(root, legend, above, open) {
+    root.addEventListener("pointerenter", () => {
+      this.#isPointed = true;
+      for (const part of above) part.style.height = `${part.getBoundingClientRect().height}px`;
+    });
+    root.addEventListener("pointerleave", () => {
+      this.#isPointed = false;
+      for (const part of above) part.style.height = "";
+      if (this.#isOutdated) this.show(this.cluster, null);
+    });
     this.root = root;
     this.open = open;
     this.kinds = new Map([...KINDS.keys()].map((kind) => [kind, entryOf(legend)]));
@@ -194,13 +210,18 @@ export class Grid {
   /** Shows the cluster; only `changed` nodes are painted, or all if that is null. */
   show(cluster, changed) {
     this.cluster = cluster;
-    if (changed === null) this.#lay(cluster);
-    else this.#repaint(cluster, changed);
+    if (changed === null && (!this.#isPointed || this.root.clientWidth !== this.width)) {
+      this.#lay(cluster);
+    } else {
+      this.#isOutdated ||= changed === null;
+      this.#repaint(cluster, changed ?? cluster.nodes.values());
+    }
     this.#count(cluster.counts);
   }
 
   #lay(cluster) {
     const { zones, nodes } = cluster;
+    this.#isOutdated = false;
     this.width = this.root.clientWidth;
     const fitting = Math.floor(Math.sqrt((this.width * HEIGHT) / Math.max(1, nodes.size)));
     const cell = Math.max(CELL_MIN, Math.min(CELL_MAX, fitting));
@@ -214,8 +235,10 @@ export class Grid {
   }
 
   #repaint(cluster, changed) {
-    this.#zones.forEach((view, index) => view.showSummary(cluster.zones[index]));
+    for (const view of this.#zones) view.showSummary(cluster.zones.find(({ name }) => name === view.zone.name) ?? view.zone);
     for (const node of changed) {
+      // A new node has no cell until the next layout.
+      if (!node.view) continue;
       node.view.paint(node);
       if (node.view.shown === node.place) node.view.point(node.place);
     }

@@ -1,5 +1,6 @@
 // The recorded incidents, in the words of `swimlet history`.
 
+import { describeError, request } from "./request.js";
 import { element } from "./text.js";
 
 const EVERY_MS = 10_000;
@@ -10,12 +11,13 @@ const ROWS_MAX = 50;
 export async function watchIncidents(list, body) {
   for (let shown; ; await new Promise((done) => setTimeout(done, EVERY_MS))) {
     if (document.hidden) continue;
-    const answer = fetch("history", { signal: AbortSignal.timeout(ANSWER_WITHIN_MS) }).then((response) => response.json());
-    const { rows = [], summary } = await answer.catch(() => ({ summary: [["Unknown", "the dashboard command does not respond"]] }));
-    if (rows.length > ROWS_MAX) summary.push(["Note", `the latest ${ROWS_MAX} are shown; kubectl swimlet history lists more`]);
-    list.replaceChildren(...summary.map(([label, text]) => element("li", {}, `${label}: ${text}`)));
-    // Replacing the rows would clear a selection.
-    if (shown === JSON.stringify(rows)) continue;
+    const { value, error } = await request("history", ANSWER_WITHIN_MS);
+    const { rows, summary = [] } = value ?? {};
+    if (rows?.length > ROWS_MAX) summary.push(["Note", `the latest ${ROWS_MAX} are shown; kubectl swimlet history lists more`]);
+    const lines = error ? [describeError(error)] : summary.map(([label, text]) => `${label}: ${text}`);
+    list.replaceChildren(...lines.map((line) => element("li", {}, line)));
+    // The rows outlast a failed request. Replacing equal ones would clear a selection.
+    if (!rows || shown === JSON.stringify(rows)) continue;
     shown = JSON.stringify(rows);
     body.parentElement.hidden = rows.length === 0;
     const latest = rows.slice(-ROWS_MAX).reverse();

@@ -1,12 +1,14 @@
-// The list of nodes that need attention, the search by name, and the recent decisions.
+// The failed nodes in the banner, the nodes that need attention, the search by name, and the recent incidents.
 
-import { KINDS, kindOf } from "./cluster.js";
-import { ageOf, count, element, number, span } from "./text.js";
+import { KINDS } from "./cluster.js";
+import { ageOf, causeOf, count, element, label, number, span } from "./text.js";
 
 /** The initial number of rows, small enough to render within one frame during a zone failure. */
 const ROWS = 20;
 /** The rows added by each click on the button for more. */
 const MORE_ROWS = 200;
+/** The names in the banner, which must fit the first screen. Each of its lines has at least one. */
+const NAMED_MAX = 6;
 
 /** Replaces the children of `parent`, and keeps the keyboard focus on the same node. */
 function replace(parent, children) {
@@ -24,6 +26,34 @@ function link(name, open) {
   return button;
 }
 
+/** The banner's lines: the nodes that are down by what was done about them, or else the latest recovery. */
+export class DownNodes {
+  constructor(list, open) {
+    Object.assign(this, { list, open });
+  }
+
+  show(cluster) {
+    const groups = new Map();
+    for (const { name, account } of cluster.down()) {
+      if (!groups.has(account.summary)) groups.set(account.summary, []);
+      groups.get(account.summary).push(name);
+    }
+    const most = Math.max(1, Math.floor(NAMED_MAX / groups.size));
+    const lines = [...groups].map(([text, names]) => [names.slice(0, most), names.length, text]);
+    const ended = groups.size === 0 && cluster.hasAccounts && cluster.episodes.find((it) => it.ended === it.nodes);
+    if (ended) lines.push([ended.names.slice(0, NAMED_MAX), ended.nodes, `${ended.outcome}; ${progress(ended)}`]);
+    if (JSON.stringify(lines) === this.shown) return;
+    this.shown = JSON.stringify(lines);
+    replace(this.list, lines.map(([names, all, text]) => element("li", {}, ...links(names, all, this.open), `: ${text}.`)));
+  }
+}
+
+/** Lists `names`, which are the first of `all`. */
+function links(names, all, open) {
+  const parts = names.flatMap((name) => [", ", link(name, open)]).slice(1);
+  return all > names.length ? [...parts, ` and ${number(all - names.length)} more`] : parts;
+}
+
 const WEIGHT = new Map([...KINDS.keys()].map((kind, place) => [kind, place]));
 
 /** Returns the nodes whose name contains `wanted`, or without it the unhealthy ones, worst and latest first. */
@@ -32,7 +62,7 @@ function pick(cluster, wanted, most) {
   for (const node of cluster.nodes.values()) {
     if (wanted ? node.name.includes(wanted) : node.kind !== "alive" || node.ready !== "True") found.push(node);
   }
-  if (!wanted) found.sort((a, b) => WEIGHT.get(a.kind) - WEIGHT.get(b.kind) || b.since - a.since);
+  if (!wanted) found.sort((a, b) => WEIGHT.get(a.kind) - WEIGHT.get(b.kind) || (a.ready === "True") - (b.ready === "True") || b.since - a.since);
   return { rows: found.slice(0, most), all: found.length };
 }
 
@@ -58,23 +88,32 @@ export class NodeList {
     if (this.note.textContent !== note) this.note.textContent = note;
     this.more.hidden = all <= rows.length;
     // Unchanged rows are not rebuilt, because that would clear the user's selection.
-    const shown = JSON.stringify(rows.map((node) => [node.name, node.zone, node.verdict, node.rule, node.kind, node.ready, node.silent]));
+    const shown = JSON.stringify(rows.map((node) => [node.name, node.zone, node.verdict, node.rule, node.kind, node.ready, node.account]));
     if (shown === this.shown) return;
     this.shown = shown;
     replace(this.body, rows.map((node) => this.#row(node)));
   }
 
   #row(node) {
-    // `since` is the age of the verdict, not of the suspicion or the silence.
-    const isSuspect = node.kind === "suspected";
-    const verdict = element("td", { textContent: isSuspect ? "Suspect" : node.silent ? "Silent to its peers" : `${node.verdict} (${node.rule})` });
+    const { account, began } = node;
+    const name = label(node, this.cluster.hasAccounts);
+    const isReported = name === node.verdict;
+    const verdict = element("td", {}, isReported ? `${name} (${node.rule})` : name, element("div", { className: "quiet" }, account?.summary ?? ""));
     verdict.dataset.kind = node.kind;
+    // The age of a verdict is not that of a failure.
+    const since = began ?? (isReported && account?.health !== "down" ? node.since : null);
     const cell = (content) => element("td", {}, content);
-    return element("tr", {}, cell(link(node.name, this.open)), cell(node.zone), verdict, cell(isSuspect || node.silent ? "" : ageOf(node.since)), cell(node.ready || "never reported"));
+    return element("tr", {}, cell(link(node.name, this.open)), cell(node.zone), verdict, cell(causeOf(account)), cell(since === null ? "" : ageOf(since)), cell(node.ready || "never reported"));
   }
 }
 
-/** The recent decisions, newest first. */
+/** Says whether an episode has ended. */
+function progress({ nodes, ended, first, endedAt }) {
+  if (ended < nodes) return ended > 0 ? `ended for ${number(ended)} of them` : "open";
+  return endedAt === null ? "ended, duration not measured" : `ended after ${span(endedAt - first)}`;
+}
+
+/** The recent incidents, newest first. */
 export class Episodes {
   constructor(list, note, open) {
     Object.assign(this, { list, note, open });
@@ -83,23 +122,20 @@ export class Episodes {
   show(cluster) {
     if (cluster.episodes === this.shown) return;
     this.shown = cluster.episodes;
-    const by = cluster.head.name;
-    this.note.textContent = this.shown.length > 0 ? `Made by ${by} since it started.` : `${by} has made no decisions since it started.`;
+    const isKnown = cluster.head.leads && cluster.hasAccounts;
+    this.note.textContent = this.shown.length > 0 ? "" : isKnown ? "None in the last few minutes." : "Not known.";
     replace(this.list, this.shown.map((episode) => this.#item(episode)));
   }
 
   #item(episode) {
-    const { names, nodes, ended, endedAt } = episode;
+    const { names, nodes, ended, cause, outcome } = episode;
     const item = element("li");
-    item.dataset.kind = kindOf(episode.verdict, false);
-    const some = ended > 0 && `ended for ${number(ended)} of them`;
-    const end = ended === nodes ? `ended after ${span(endedAt - episode.first)}` : some;
-    const what = `${nodes > 1 ? ` of ${number(nodes)} nodes` : ""} (${episode.rule})`;
-    const more = nodes > names.length ? `and ${number(nodes - names.length)} more` : "";
+    item.dataset.kind = ended === nodes ? "alive" : "down";
+    const what = [nodes > 1 && `${number(nodes)} nodes`, cause && `cause: ${cause}`].filter(Boolean).join(", ");
     item.append(
-      element("div", { className: "quiet" }, ageOf(episode.last), " ago"),
-      element("div", {}, element("strong", { textContent: episode.verdict }), [what, episode.outcome, end].filter(Boolean).join("; ")),
-      element("div", {}, ...names.map((name) => link(name, this.open)), more),
+      element("div", { className: "quiet" }, "Began ", ageOf(episode.first), " ago"),
+      element("div", {}, element("strong", { textContent: episode.verdict || "Down" }), [what && ` (${what})`, outcome && `; ${outcome}`, `; ${progress(episode)}`].filter(Boolean).join("")),
+      element("div", {}, ...links(names, nodes, this.open)),
     );
     return item;
   }

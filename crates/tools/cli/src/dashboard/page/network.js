@@ -1,11 +1,10 @@
 // The network view: pod-network findings, and loss and round-trip time of both networks.
 
+import { describeError, request } from "./request.js";
 import { count, element, number, plain, span } from "./text.js";
 
 /** The tables cover minutes, and each request reaches every aggregator. */
 const EVERY_MS = 5_000;
-/** Longer than the command waits for an aggregator. */
-const ANSWER_WITHIN_MS = 15_000;
 /** Rows or names in one list. */
 const LISTED_MAX = 20;
 
@@ -16,26 +15,20 @@ export async function watchNetwork(body, banner) {
     const selection = getSelection();
     const isCopying = !selection.isCollapsed && body.contains(selection.anchorNode);
     if (shown === null || !(document.hidden || isCopying)) {
-      const overview = await load();
-      const text = JSON.stringify(overview);
-      if (text !== shown) show(overview, body, banner);
+      const response = await request("network");
+      const text = JSON.stringify(response);
+      if (text !== shown) show(response, body, banner);
       shown = text;
     }
     await new Promise((done) => setTimeout(done, EVERY_MS));
   }
 }
 
-/** Returns null if the command does not respond. */
-function load() {
-  const answer = fetch("network", { signal: AbortSignal.timeout(ANSWER_WITHIN_MS) });
-  return answer.then((it) => it.json()).catch(() => null);
-}
-
-function show(overview, body, banner) {
+function show({ value: overview, error }, body, banner) {
   const findings = overview?.pod_network?.findings ?? [];
   banner.hidden = findings.length === 0;
   if (!banner.hidden) banner.firstElementChild.textContent = plain(`Pod network, ${count(findings.length, "finding")}: ${findings[0].summary}`);
-  if (!overview) return body.replaceChildren(paragraph("Request failed: the dashboard command does not respond.", "bad"));
+  if (!overview) return body.replaceChildren(paragraph(describeError(error), "bad"));
   const pods = overview.pod_network;
   body.replaceChildren(
     network("pod-network", "Pod network", overview.pod_network_note, pods ? [...status(pods), ...tables(pods.paths)] : []),

@@ -1,7 +1,7 @@
 // The panel with one node's verdict, evidence and earlier decisions.
 
-import { kindOf } from "./cluster.js";
-import { count, element, plain, span } from "./text.js";
+import { describeError, request } from "./request.js";
+import { causeOf, count, element, label, plain, span } from "./text.js";
 
 /** The refresh interval of an open panel. */
 const EVERY_MS = 2_000;
@@ -41,13 +41,8 @@ export class NodePanel {
     const isCopying = !selection.isCollapsed && this.root.contains(selection.anchorNode);
     if (document.hidden || isCopying || this.loading) return;
     this.loading = true;
-    let content;
-    try {
-      const answer = await fetch(`nodes/${encodeURIComponent(name)}`);
-      content = answer.ok ? render(await answer.json(), name) : [`Request failed: ${answer.headers.get("content-type")?.includes("json") ? (await answer.json()).why : await answer.text()}`];
-    } catch {
-      content = ["Request failed: the dashboard command has exited."];
-    }
+    const { value, error } = await request(`nodes/${encodeURIComponent(name)}`);
+    const content = value ? render(value, name) : [plain(describeError(error))];
     this.loading = false;
     if (this.name === name) this.body.replaceChildren(...content);
     else if (this.name) this.#load();
@@ -55,26 +50,38 @@ export class NodePanel {
 }
 
 function render(report, name) {
-  const { standing, found, ready } = report;
+  const { standing, ready } = report;
+  const account = standing?.account;
+  // Peers do not verify a healthy node, so its empty results would read like faults.
+  const found = standing?.suspected || report.found?.witnesses > 0 ? report.found : null;
   const parts = [];
   if (!standing) {
     parts.push(element("p", { textContent: "No Node has this name, or the cluster has more Nodes than swimlet monitors." }));
   } else {
-    const isSuspect = kindOf(standing.verdict, standing.suspected) === "suspected";
-    const since = isSuspect ? "" : ` for ${span(standing.since_ms)} (${standing.rule})`;
-    parts.push(element("p", {}, element("strong", { textContent: isSuspect ? "Suspect" : standing.verdict }), `${since}. ${report.because}`));
-    if (standing.summary) parts.push(element("p", { textContent: standing.summary }));
-    parts.push(list("Changes if", report.changed_by));
+    // Release 0.5.0 has no `account`.
+    const title = label(standing, account !== undefined);
+    const isReported = title === standing.verdict;
+    const since = isReported && account?.health !== "down" ? ` for ${span(standing.since_ms)}` : "";
+    // The reason and the summary of a node that is back are still those of its failure.
+    const isBack = !account && !isReported;
+    parts.push(element("p", {}, element("strong", { textContent: title }), `${since}${isReported ? ` (${standing.rule})` : ""}. ${isBack ? "" : report.because}`));
+    if (standing.summary && !isBack) parts.push(element("p", { textContent: standing.summary }));
+    if (!isBack && (title !== "Alive" || standing.suspected)) parts.push(list("Changes if", report.changed_by));
   }
   // As `required_hosts` in `explain.rs`.
-  const required = found?.rounds === 0 && !["down", "held"].includes(kindOf(standing?.verdict)) ? ` (${found.need} required)` : "";
+  const required = found?.rounds === 0 && account?.health !== "down" ? ` (${found.need} required)` : "";
   const facts = [
+    ["State", account?.summary],
+    ["Next step in", account?.awaits_ms > 0 && `at least ${span(account.awaits_ms)}`],
+    ["Cause", causeOf(account)],
+    ["Failing for", account?.for_ms != null && span(account.for_ms)],
+    ["Hold", report.hold],
     ["Ready", ready ? `${ready.status}${ready.reason ? `, ${ready.reason}` : ""}` : standing && "never reported"],
     ["Zone", report.zone],
     ["Agent", found?.agent],
     ["Kubelet port", found?.port],
     ["Heartbeats", found && `${found.heartbeats}${found.heartbeats_silent_ms > 0 ? `; none seen for ${span(found.heartbeats_silent_ms)}` : ""}`],
-    ["Heartbeat request", standing?.heartbeat_request && request(standing.heartbeat_request)],
+    ["Heartbeat request", standing?.heartbeat_request && describeRequest(standing.heartbeat_request)],
     ["Proof check", report.proof?.state !== "not-needed" && report.proof?.summary],
     ["Confirmed by", found && `${count(found.witnesses, "host")}${required} in ${count(found.rounds, "verification round")}`],
     ["Weak evidence", found?.weakness],
@@ -94,7 +101,7 @@ function render(report, name) {
 }
 
 /** The latest heartbeat request and its answer. */
-function request({ asked_ms_ago: asked, answered_in_ms: took, summary }) {
+function describeRequest({ asked_ms_ago: asked, answered_in_ms: took, summary }) {
   return `${asked == null ? "" : `sent ${span(asked)} ago; `}${summary}${took == null ? "" : ` in ${took} ms`}`;
 }
 

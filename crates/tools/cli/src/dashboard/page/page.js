@@ -4,13 +4,14 @@ import { Cluster } from "./cluster.js";
 import { Fences } from "./fences.js";
 import { Grid } from "./grid.js";
 import { watchIncidents } from "./incidents.js";
-import { Episodes, NodeList } from "./lists.js";
+import { DownNodes, Episodes, NodeList } from "./lists.js";
 import { watchNetwork } from "./network.js";
 import { NodePanel } from "./node.js";
-import { age, count, element, number, plain, state, tick } from "./text.js";
+import { request } from "./request.js";
+import { age, breakers, count, element, looking, number, plain, state, tick } from "./text.js";
 
-/** Longer than the command waits for an aggregator. */
-const ANSWER_WITHIN_MS = 15_000;
+/** How long a change of leader may take before the page reports that there is none. */
+const FAILOVER_WITHIN_MS = 60_000;
 const RETRY_DELAY_MS = 1_000;
 /** A hidden tab polls rarely, because only its title is visible. */
 const HIDDEN_EVERY_MS = 10_000;
@@ -22,15 +23,15 @@ const cluster = new Cluster();
 new Fences({ root: $("fences"), note: $("fences-note"), table: $("fences-table"), body: $("fences-list") }).watch();
 const panel = new NodePanel({ root: $("node"), title: $("node-title"), close: $("node-close"), body: $("node-body") });
 const open = (name, from) => panel.open(name, from);
-const grid = new Grid($("zones"), $("legend"), open);
+const grid = new Grid($("zones"), $("legend"), [$("above"), $("legend")], open);
+const down = new DownNodes($("down"), open);
 const list = new NodeList({ body: $("list"), note: $("list-note"), more: $("list-more"), search: $("search") }, open);
 const episodes = new Episodes($("episodes"), $("episodes-note"), open);
 
 /** The `performance.now()` of the last response. */
 let updatedAt = null;
 
-function showState(error) {
-  const { tone, word, headline, details } = state(cluster, error);
+function showState({ tone, word, headline, details }) {
   // Screen readers announce replaced content, so replace it only when it has changed.
   const rendered = JSON.stringify([tone, word, headline, details]);
   if (rendered === showState.rendered) return;
@@ -44,9 +45,9 @@ function showState(error) {
 
 function showFacts({ head }) {
   const { writes } = head;
-  // A policy can enforce where the aggregator's own mode is observe.
-  const written = head.mode === "enforce" || writes.written > 0 ? `${count(writes.written, "node")}, ${count(writes.pods_marked, "pod")}` : `none; ${number(writes.would_write)} would have been marked`;
-  const brakes = head.brakes.join(", ");
+  const observed = writes.would_write > 0 ? `; ${number(writes.would_write)} would have been marked` : "";
+  const written = `${count(writes.written, "node")}, ${count(writes.pods_marked, "pod")}${observed}`;
+  const brakes = breakers(head).join(", ");
   const facts = [
     ["Leader", head.leads ? head.name : "none responds", !head.leads],
     ["Mode", `${head.mode}, profile ${head.profile}`],
@@ -75,21 +76,13 @@ function showPulse() {
 
 function show(live) {
   const changed = cluster.apply(live);
-  showState(null);
   showFacts(cluster);
   if (changed === null || changed.length > 0) {
     grid.show(cluster, changed);
     list.show(cluster);
   }
+  down.show(cluster);
   episodes.show(cluster);
-}
-
-/** Long-polls for the changes since `revision`. Returns them, or the error. */
-async function poll(revision) {
-  const signal = AbortSignal.timeout(ANSWER_WITHIN_MS);
-  const answer = await fetch(revision ? `live?after=${encodeURIComponent(revision)}` : "live", { signal });
-  if (!answer.ok) return { error: await answer.json() };
-  return { live: await answer.json() };
 }
 
 const pause = (ms) => new Promise((done) => setTimeout(done, ms));
@@ -102,15 +95,31 @@ function untilVisible() {
 
 async function watch() {
   let revision = null;
+  /** When a response first came from a standby, or from a leader that is not ready. */
+  let failoverAt = null;
+  let hasSkipped = false;
   for (;;) {
-    const { live, error } = await poll(revision).catch(() => ({ error: { ended: true } }));
+    const { value: live, error } = await request(revision ? `live?after=${encodeURIComponent(revision)}` : "live");
     if (live) {
-      updatedAt = performance.now();
-      $("columns").hidden = false;
       revision = live.revision;
-      show(live);
+      if (!live.head.leads || live.accounts === null) failoverAt ??= performance.now();
+      else failoverAt = null;
+      const isFailover = failoverAt !== null && performance.now() - failoverAt < FAILOVER_WITHIN_MS;
+      if (isFailover && cluster.head?.leads) {
+        // The last leader's view stays, because this one may lack the nodes that are down.
+        hasSkipped = true;
+      } else if (hasSkipped && !live.whole) {
+        revision = null;
+        continue;
+      } else {
+        hasSkipped = false;
+        updatedAt = performance.now();
+        $("columns").hidden = false;
+        show(live);
+      }
+      showState(isFailover ? looking() : state(cluster, null));
     } else {
-      showState(error);
+      showState(state(cluster, error));
       await pause(RETRY_DELAY_MS);
     }
     showPulse();

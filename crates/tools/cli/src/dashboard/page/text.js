@@ -50,6 +50,26 @@ export function tick() {
   }
 }
 
+/** Names the state of a node, or of its `standing` in `/v1/nodes/NAME`. The verdict of a node that is back lags. */
+export function label({ account, verdict }, hasAccounts = true) {
+  if (!hasAccounts) return verdict;
+  if (!account) return verdict === "Unmonitored" ? verdict : "Alive";
+  if (account.health === "suspect") return "Suspect";
+  return account.health === "down" && account.verdict === "Alive" ? "Down" : account.verdict;
+}
+
+/** As `describe_cause` in `v1/history.rs`. */
+const CAUSES = new Map([
+  ["silent", "silent host"],
+  ["kubelet", "kubelet down"],
+  ["api", "API cut off"],
+]);
+
+export const causeOf = (account) => CAUSES.get(account?.cause) ?? account?.cause ?? "";
+
+/** The circuit breakers that have tripped. `brakes` also has a pause and a warning. */
+export const breakers = (head) => head.brakes.filter((brake) => brake !== "paused" && brake !== "covered-by-none");
+
 const BRAKES = new Map([
   ["minority", "the leader sees half of the nodes or fewer and may itself be partitioned, so it marks only nodes whose heartbeats have also stopped"],
   ["share", "a pool has reached its maxMarked, so swimlet marks more of its nodes only once their kubelets are silent too"],
@@ -71,84 +91,89 @@ const sentence = (clause) => `${clause.charAt(0).toUpperCase()}${clause.slice(1)
 
 const message = (tone, word, headline, ...details) => ({ tone, word, headline, details: details.filter(Boolean) });
 
+/** Returns the status message while the page waits for another aggregator to take over. */
+export const looking = () => message("odd", "Waiting", "Looking for the new leader", "The last leader has stopped responding or has stepped down. Another aggregator normally takes over.");
+
 /** Returns the status message: whether swimlet can mark nodes, and how many are down. */
 export function state(cluster, error) {
-  const { head, counts } = cluster;
-  if (error?.ended) {
+  const { head } = cluster;
+  if (error?.state === "exited") {
     return message("bad", "Disconnected", "The dashboard command has exited", "Run kubectl swimlet dashboard again. The data below is stale.");
   }
+  if (error?.state === "retrying") return message("odd", "Retrying", "The page gets no current data", sentence(error.why));
+  if (error?.state === "lost") return looking();
   if (error) {
-    const details = [`Cause: ${error.why}.`, ...error.troubles.map(sentence), ...error.missing_rights.map((right) => `Your account is not allowed to ${right}.`)];
+    const details = [`Cause: ${error.why}.`, ...error.errors.map(sentence), ...error.missing_permissions.map((right) => `Your account is not allowed to ${right}.`)];
     if (error.unknown) return message("odd", "Unknown", "swimlet may be working", `Leader: ${error.leader}.`, ...details);
     return message("bad", "Unavailable", "No aggregator responds", `Leader: ${error.leader}.`, ...details, fallback(head), DOCTOR);
   }
-  if (!head) return message("plain", "Loading", "Querying the aggregators…");
   if (!head.leads) {
     const holder = head.holder ? `${head.holder} holds the Lease but does not respond.` : "The Lease was released.";
     return message("bad", "Unavailable", "There is no leader, so swimlet marks no nodes", holder, `This is the view of the standby ${head.name}; its verdicts may lag.`, fallback(head), DOCTOR);
   }
   if (!head.edge.api_answers || !head.edge.nodes_fresh) {
-    return message("bad", "Degraded", "The leader has no current data from the API server, so swimlet marks no nodes", nodes(counts), DOCTOR);
+    return message("bad", "Degraded", "The leader has no current data from the API server, so swimlet marks no nodes", nodes(cluster), DOCTOR);
   }
   const shown = leaderState(cluster);
   return isAlone(head) ? withoutFallback(cluster, shown) : shown;
 }
 
+/** As `stays_unmarked` in `backstop.rs`. */
+function staysUnmarked({ account, began }) {
+  const limit = account.awaits === "hold" ? HOLD_TOLERATED_FOR_MS : MARKED_WITHIN_MS;
+  return account.marked !== "node" && account.awaits !== "delay" && began !== null && performance.now() - began >= limit;
+}
+
 /** Corrects a leader's message for a cluster in which only swimlet marks nodes. */
-function withoutFallback({ head, counts, nodes: all }, shown) {
+function withoutFallback(cluster, shown) {
   if (shown.word !== "Working") return { ...shown, tone: "bad", details: [...shown.details, UNDETECTED] };
-  if (head.mode !== "enforce") {
-    return message("bad", "Warning", "Observe mode: swimlet marks nodes only where a policy enforces", UNDETECTED, nodes(counts), DOCTOR);
+  if (cluster.head.mode !== "enforce") {
+    return message("bad", "Warning", "Observe mode: swimlet marks nodes only where a policy enforces", UNDETECTED, nodes(cluster), DOCTOR);
   }
-  const limit = (node) => (node.rule === "Hold" ? HOLD_TOLERATED_FOR_MS : MARKED_WITHIN_MS);
-  const isOverdue = (node) => node.ready !== "Unknown" && performance.now() - node.failedAt >= limit(node);
-  // The page cannot tell which nodes wait for a node mark delay.
-  const overdue = [...all.values()].find((node) => (node.kind === "held" || (node.kind === "down" && head.pods_only === 0)) && isOverdue(node));
-  return overdue ? message("bad", "Degraded", `${overdue.name} is down and stays unmarked`, UNDETECTED, nodes(counts), DOCTOR) : shown;
+  const overdue = cluster.down().find(staysUnmarked);
+  return overdue ? message("bad", "Degraded", `${overdue.name} is down and stays unmarked`, UNDETECTED, nodes(cluster), DOCTOR) : shown;
 }
 
 /** Returns the status message while a leader has current data. */
-function leaderState({ head, counts, nodes: all, failedMarks }) {
+function leaderState(cluster) {
+  const { head, counts, nodes: all, failedMarks } = cluster;
+  const [down, summary] = [cluster.down(), nodes(cluster)];
   if (head.paused !== null) {
-    return message("odd", "Paused", "An operator has paused all writes", `Reason: ${head.paused || "none given"}`, nodes(counts));
+    return message("odd", "Paused", "An operator has paused all writes", `Reason: ${head.paused || "none given"}`, "Run kubectl swimlet resume to end the pause.", summary);
   }
-  const failed = failedMarks.find(({ node }) => all.has(node) && all.get(node).ready !== "Unknown" && all.get(node).verdict !== "Alive");
+  const failed = failedMarks.find(({ node }) => down.some(({ name, account }) => name === node && account.marked !== "node"));
   if (failed) {
-    return message("bad", "Degraded", `swimlet cannot mark ${failed.node}`, `${failed.error}.`, nodes(counts), DOCTOR);
+    return message("bad", "Degraded", `swimlet cannot mark ${failed.node}`, `${failed.error}.`, summary, DOCTOR);
   }
   if (head.shared_cause) {
-    return message("bad", "Restricted", `${count(head.shared_cause, "node")} lack proof of life at once`, "swimlet assumes a shared cause, and delays marking those that may still serve.", nodes(counts), DOCTOR);
+    return message("bad", "Restricted", `${count(head.shared_cause, "node")} lack proof of life at once`, "swimlet assumes a shared cause, and delays marking those that may still serve.", summary, DOCTOR);
   }
   // `graded` stays on for a minute after a mass failure, even if all its nodes were marked.
-  const brakes = head.brakes.filter((brake) => brake !== "paused" && brake !== "covered-by-none" && (brake !== "graded" || counts.held > 0));
+  const brakes = breakers(head).filter((brake) => brake !== "graded" || down.some(({ account }) => account.awaits === "breaker"));
   if (brakes.length > 0) {
     const reasons = brakes.map((brake) => `Circuit breaker ${brake}: ${BRAKES.get(brake) ?? "see the runbook"}.`);
-    return message("bad", "Restricted", `A circuit breaker has tripped: ${nodes(counts)}`, ...reasons);
+    return message("bad", "Restricted", `A circuit breaker has tripped: ${summary}`, ...reasons);
   }
   if (head.brakes.includes("covered-by-none")) {
-    return message("bad", "Warning", "Most agents shut down within a few minutes", "Failures of their nodes take longer to detect.", nodes(counts), DOCTOR);
+    return message("bad", "Warning", "Most agents shut down within a few minutes", "Failures of their nodes take longer to detect.", summary, DOCTOR);
   }
   const doubted = [...all.values()].filter((node) => node.rule === "TakenBack");
   if (doubted.length > 0) {
     const names = doubted.slice(0, 5).map((node) => node.name).join(", ");
-    return message("bad", "Warning", `Possible false positive on ${count(doubted.length, "node")}`, `The kubelet reverted a mark, but peers still cannot reach: ${names}.`, nodes(counts));
+    return message("bad", "Warning", `Possible false positive on ${count(doubted.length, "node")}`, `The kubelet reverted a mark, but peers still cannot reach: ${names}.`, summary);
   }
+  const unknown = !cluster.hasAccounts && "The leader is older than this plugin, or has not read the record of incidents. The list below has its verdicts.";
   const flaps = head.unsafe_leases && `Healthy nodes flap or will flap, because kubelets renew their Leases too rarely. ${DOCTOR}`;
   const unseen = counts.unseen > 0 && `${count(counts.unseen, "node")} cannot be checked by peers; see the list below.`;
-  const isMostlyUnseen = counts.unseen * 2 > counts.all;
   const unready = counts.unready > 0 && `Reachable but not Ready, or not yet evaluated by this leader: ${count(counts.unready, "node")}.`;
-  if (counts.down + counts.held > 0) {
-    const done = head.mode === "enforce" ? "swimlet marks failed nodes Ready=Unknown, and their pods leave their Services." : "Observe mode: swimlet only reports what it would do, except where a policy enforces.";
-    const delayed = head.pods_only > 0 && `The Node mark is delayed for ${count(head.pods_only, "node")}; pods do not wait for it.`;
-    const held = counts.held > 0 && `${count(counts.held, "node")} not marked; select one to see why.`;
-    return message("odd", "Working", nodes(counts), held || done, delayed, unseen, unready, flaps);
-  }
   const suspected = counts.suspected > 0 && `${count(counts.suspected, "node")} suspected by peers; verification is in progress.`;
-  return message(flaps || unready || isMostlyUnseen || counts.cutOff > 0 ? "odd" : "good", "Working", nodes(counts), suspected, unseen, unready, flaps);
+  const isOdd = down.length > 0 || unknown || flaps || unready || counts.unseen * 2 > counts.all || counts.cutOff > 0;
+  return message(isOdd ? "odd" : "good", "Working", summary, unknown, suspected, unseen, unready, flaps);
 }
 
-function nodes(counts) {
+function nodes({ counts, hasAccounts }) {
   const down = counts.down + counts.held;
+  if (!hasAccounts) return "The leader does not say which nodes are down";
   if (down > 0) return `${number(down)} of ${count(counts.all, "node")} ${down === 1 ? "is" : "are"} down`;
   if (counts.cutOff > 0) return `${number(counts.cutOff)} of ${count(counts.all, "node")} cut off from peers`;
   return counts.all === 0 ? "The API server has no Nodes" : `No node is down (${number(counts.all)} in total)`;

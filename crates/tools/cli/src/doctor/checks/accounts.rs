@@ -2,7 +2,6 @@
 
 use jiff::SignedDuration;
 
-use super::APPLY;
 use crate::aggregators::AggregatorPod;
 use crate::doctor::election::{ApiError, renew_tokens};
 use crate::doctor::facts::Facts;
@@ -42,7 +41,7 @@ fn accounts(facts: &Facts) -> Option<Check> {
             "deleted: {}. Create them again, and then restart their pods",
             missing.join(", ")
         );
-        return Some(Check::failed(NAME, reason).next(APPLY));
+        return Some(Check::failed(NAME, reason).next(facts.apply_command()));
     }
     (!replaced.is_empty()).then(|| {
         let reason = format!(
@@ -71,7 +70,7 @@ fn bindings(facts: &Facts) -> Option<Check> {
             "the aggregators lack permissions, and these are missing: {}",
             missing.join(", ")
         );
-        Check::failed("bindings", reason).next(APPLY)
+        Check::failed("bindings", reason).next(facts.apply_command())
     })
 }
 

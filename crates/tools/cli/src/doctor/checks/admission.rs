@@ -1,16 +1,15 @@
-//! The checks of what admission does to heartbeat requests: webhooks, a dry run and swimlet's own policy.
+//! The checks of what admission does to heartbeat requests: webhooks and a dry run.
 
 use swimlet_cluster::Fault;
 
 use crate::doctor::Check;
-use crate::doctor::admission::{Admission, DryRun, NODE_POLICY, Webhook};
+use crate::doctor::admission::{Admission, DryRun, Webhook};
 use crate::doctor::facts::Facts;
 use crate::enforcement::all_are_enforced;
-use crate::requests::{cost_without_requests, sends_requests_through_nodes};
+use crate::requests::cost_without_requests;
 
 const WEBHOOKS: &str = "webhooks";
 const DRY_RUN: &str = "heartbeat dry run";
-const POLICY: &str = "admission policy";
 const RUNBOOK: &str = "see docs/operate/alerts.md#swimletheartbeatrequestsunavailable";
 
 /// Returns no check if no agent pod runs, which the check `agents` reports.
@@ -24,43 +23,9 @@ pub(super) fn checks(facts: &Facts) -> Vec<Check> {
                 .into()
         }
         Some(Ok(admission)) => {
-            let checks = [
-                Some(webhooks(facts, admission)),
-                dry_run(facts, admission),
-                node_policy(facts, admission),
-            ];
+            let checks = [Some(webhooks(facts, admission)), dry_run(facts, admission)];
             checks.into_iter().flatten().collect()
         }
-    }
-}
-
-/// Whether the admission policy refuses heartbeat requests through Nodes, or could not be read.
-pub(super) fn may_refuse_node_requests(facts: &Facts) -> bool {
-    let Some(Ok(admission)) = &facts.admission else {
-        return false;
-    };
-    matches!(admission.has_old_node_policy, Ok(true) | Err(_))
-}
-
-fn node_policy(facts: &Facts, admission: &Admission) -> Option<Check> {
-    let status = facts.discovery.best_status();
-    if !status.is_none_or(sends_requests_through_nodes) {
-        return None;
-    }
-    let regime = status.and_then(|status| status.regime.regime.as_deref());
-    match &admission.has_old_node_policy {
-        Ok(true) => {
-            let reason = format!(
-                "{NODE_POLICY} is from an older release, and refuses heartbeat requests through \
-                 Nodes. With slow Leases, some failures can take minutes to detect"
-            );
-            Some(Check::warning(POLICY, reason).next(super::APPLY))
-        }
-        Err(fault) if matches!(regime, Some("relaxed" | "external")) => {
-            let reason = format!("cannot check {NODE_POLICY}: {fault}");
-            Some(Check::unknown(POLICY, reason).next(super::APPLY))
-        }
-        _ => None,
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{APPLY, Check, Health, workloads};
+use super::{Check, Health, workloads};
 use crate::aggregators::AggregatorPod;
 use crate::doctor::election::fix_for;
 use crate::doctor::facts::Facts;
@@ -27,7 +27,7 @@ pub(super) fn check(facts: &Facts) -> Check {
     let unresponsive = describe_unresponsive(replicas);
     let responding = replicas.iter().filter(|pod| pod.status.is_some()).count();
     let mut errors = replicas.iter().filter_map(AggregatorPod::own_error);
-    let next = errors.find_map(|error| fix_for(error, &facts.namespace, APPLY));
+    let next = errors.find_map(|error| fix_for(error, &facts.namespace, &facts.apply_command()));
     let is_starting = replicas.iter().any(AggregatorPod::may_be_starting);
     let next = next.or_else(|| is_starting.then(|| wait_for_start(&facts.namespace)));
     let next = next.unwrap_or(pods);
@@ -63,10 +63,16 @@ pub(super) fn check(facts: &Facts) -> Check {
         if facts.workloads.rejects_aggregators() {
             return Check::warning(name, format!("{reason}; see `{}`", workloads::NAME));
         }
-        let scale = format!(
-            "kubectl -n {} scale deployment swimlet-aggregator --replicas={AGGREGATORS}",
-            facts.namespace
-        );
+        let scale = facts
+            .workloads
+            .helm
+            .set(&format!("aggregators={AGGREGATORS}"));
+        let scale = scale.unwrap_or_else(|| {
+            format!(
+                "kubectl -n {} scale deployment swimlet-aggregator --replicas={AGGREGATORS}",
+                facts.namespace
+            )
+        });
         return Check::warning(name, reason).next(scale);
     }
     check_spread(facts, responding)
@@ -132,7 +138,7 @@ fn no_aggregators(facts: &Facts) -> Check {
     }
     if facts.workloads.lacks_aggregators {
         let reason = format!("{reason}: swimlet is not installed there");
-        return Check::failed(name, reason).next(APPLY);
+        return Check::failed(name, reason).next(facts.apply_command());
     }
     if !facts.warnings.is_empty() {
         reason = format!("{reason}. Warnings: {}", facts.warnings.join("; "));

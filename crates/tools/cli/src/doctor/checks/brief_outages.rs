@@ -10,7 +10,7 @@ use crate::text::{as_u64, count, span};
 
 const NAME: &str = "brief outages";
 
-/// Returns no check if the pods were not read, as in enforce mode.
+/// Returns no check if the pods were not read, as with the default delay or in enforce mode.
 pub(super) fn check(facts: &Facts) -> Option<Check> {
     let outages = facts.brief_outages.as_ref()?;
     let mut findings = Vec::new();
@@ -80,7 +80,7 @@ fn with_delay_advice(name: &'static str, finding: &str, facts: &Facts) -> Check 
          nodeMarkDelaySeconds: {DELAY_S} in a policy"
     );
     Check::warning(name, reason).next(format!(
-        "helm upgrade swimlet swimlet/daemonset -n {} --reuse-values --set nodeMarkDelay={DELAY_S}s",
+        "helm upgrade swimlet daemonset -n {} --reuse-values --set nodeMarkDelay={DELAY_S}s",
         facts.namespace
     ))
 }

@@ -6,17 +6,16 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use swimlet_api::v1;
-use swimlet_cluster::watches::regime::{
-    ECHO_OVERDUE_AFTER, FLAGS_ARE_CURRENT, REPORT_OVERDUE_AFTER, Source, tolerates,
+use swimlet_cluster::{
+    ECHO_OVERDUE_AFTER, FLAGS_ARE_CURRENT, LivenessSource, REPORT_OVERDUE_AFTER, tolerates,
 };
-use swimlet_verdict::Verdict;
-use swimlet_verdict::constants::LEASE_DURATION_DEFAULT;
+use swimlet_judge::{LEASE_DURATION_DEFAULT, Verdict};
 
 use super::backstop::refutation;
 use super::name_list;
 use crate::backstop::{Backstop, HOLD_TOLERATED_FOR};
 use crate::doctor::facts::Facts;
-use crate::doctor::node_leases::{LeaseFacts, NodeLease};
+use crate::doctor::node_leases::NodeLease;
 use crate::doctor::nodes::NodeFacts;
 use crate::doctor::{Check, Health};
 use crate::down::is_down;
@@ -50,6 +49,7 @@ pub(super) struct Kubelet<'a> {
     pub(super) standing: Option<&'a v1::Standing>,
     /// The duration of the Lease that it renews, or renewed until its node went down.
     pub(super) lease: Option<Duration>,
+    pub(super) is_down: bool,
     /// The time since its last heartbeat of either kind.
     silence: Option<Duration>,
     /// A working kubelet renews its Lease within this time; `None` if it may have none.
@@ -64,7 +64,7 @@ impl<'a> Heartbeats<'a> {
         let nodes = facts.nodes.iter().flatten();
         let kubelets = nodes.filter(|_| facts.leases.error.is_none()).map(|node| {
             let standing = standings.get(&node.uid).copied();
-            Kubelet::new(node, standing, &facts.leases, backstop)
+            Kubelet::new(node, standing, facts, backstop)
         });
         let flags = facts.leases.controller.unwrap_or_default();
         let reported = status.and_then(|status| status.regime.grace_s);
@@ -78,7 +78,7 @@ impl<'a> Heartbeats<'a> {
             has_flags: flags.grace.is_some(),
             is_grace_certain: flags.grace.is_some()
                 || (facts.leases.controller.is_none() && status.is_some_and(has_read_flags)),
-            is_external: flags.source == Some(Source::External)
+            is_external: flags.source == Some(LivenessSource::External)
                 || (backstop == Backstop::Nothing && !is_refuted),
         }
     }
@@ -93,6 +93,24 @@ impl<'a> Heartbeats<'a> {
             .iter()
             .filter(|kubelet| matches(kubelet.lease));
         matching.map(|kubelet| kubelet.node.name.as_str()).collect()
+    }
+
+    pub(super) fn has_long_lease(&self) -> bool {
+        let mut kubelets = self.kubelets.iter();
+        kubelets.any(|kubelet| kubelet.lease.is_some() && !is_default(kubelet.lease))
+    }
+
+    /// Says what to do about those matching nodes whose kubelets cannot be changed; `None` if all run.
+    pub(super) fn describe_down(&self, matches: impl Fn(&Kubelet<'_>) -> bool) -> Option<String> {
+        let kubelets = self.kubelets.iter();
+        let down = kubelets.filter(|kubelet| kubelet.is_down && matches(kubelet));
+        let names = Vec::from_iter(down.map(|kubelet| &kubelet.node.name));
+        let advice = match names.len() {
+            0 => return None,
+            1 => "is down: start it and change its kubelet, or delete its Node",
+            _ => "are down: start them and change their kubelets, or delete their Nodes",
+        };
+        Some(format!("{} {advice}", name_list(&names)))
     }
 
     /// Whether the grace period covers every node's heartbeats.
@@ -124,9 +142,10 @@ impl<'a> Kubelet<'a> {
     fn new(
         node: &'a NodeFacts,
         standing: Option<&'a v1::Standing>,
-        facts: &LeaseFacts,
+        facts: &Facts,
         backstop: Backstop,
     ) -> Self {
+        let (is_down, facts) = (!node.ready || facts.is_down(&node.name), &facts.leases);
         let stored = facts.by_node.get(&node.name);
         // A status report after the Lease's expiry shows that the kubelet has left it behind.
         let in_use = stored.filter(|lease| {
@@ -148,6 +167,7 @@ impl<'a> Kubelet<'a> {
             node,
             standing,
             lease: lease.map(|lease| lease.duration),
+            is_down,
             silence: last.map(|at| facts.age(at)),
             lease_overdue_after: expected.map(NodeLease::overdue_after),
         }
@@ -155,12 +175,12 @@ impl<'a> Kubelet<'a> {
 
     /// Returns `None` unless the node is Ready, and a heartbeat or an echo is overdue. Other checks
     /// report the nodes that swimlet counts as down.
-    fn overdue(&self, facts: &Facts) -> Option<Overdue<'a>> {
+    fn overdue(&self) -> Option<Overdue<'a>> {
         let (node, silence) = (self.node, self.silence?);
         let verdict = self
             .standing
             .map_or("", |standing| standing.verdict.as_str());
-        if !node.ready || is_down(verdict, false) || facts.is_down(&node.name) {
+        if self.is_down || self.standing.is_some_and(is_down) {
             return None;
         }
         let is_suspected = self.standing.is_some_and(|standing| standing.suspected);
@@ -218,7 +238,7 @@ impl Overdue<'_> {
 /// Returns no check while no heartbeat is overdue.
 pub(super) fn overdue(facts: &Facts, heartbeats: &Heartbeats<'_>) -> Option<Check> {
     let kubelets = heartbeats.kubelets.iter();
-    let mut late = Vec::from_iter(kubelets.filter_map(|kubelet| kubelet.overdue(facts)));
+    let mut late = Vec::from_iter(kubelets.filter_map(Kubelet::overdue));
     late.sort_by_key(|overdue| Reverse((overdue.has_failed(facts.now), overdue.silence)));
     let (first, backstop) = (late.first()?, facts.backstop());
     let mark = match backstop {

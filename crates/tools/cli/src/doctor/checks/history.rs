@@ -1,14 +1,15 @@
 //! The checks that use the record of incidents: its storage, the profile and the mode.
 
-use swimlet_api::v1;
-use swimlet_verdict::Profile;
+use std::time::Duration;
 
+use swimlet_api::v1;
+use swimlet_judge::Profile;
+
+use crate::aggregators::node_mark_delay;
 use crate::doctor::Check;
 use crate::doctor::facts::Facts;
 use crate::enforcement::{all_are_enforced, all_are_observed};
-use crate::history::advice::{
-    Action, Advice, DAY_MS, fastest_profile, last_week, recommended_setting,
-};
+use crate::history::advice::{Action, Advice, DAY_MS, last_week, recommended_setting};
 use crate::history::{outcomes, storage_warning};
 use crate::text::age;
 
@@ -28,21 +29,31 @@ pub(super) fn profile(facts: &Facts, status: &v1::Status) -> Check {
     let covered = age(week.covered_ms);
     if let Some((value, text)) = recommended_setting(&week, Some(status)) {
         return Check::warning(name, format!("{profile}. {text}")).next(format!(
-            "helm upgrade swimlet swimlet/daemonset -n {} --reuse-values --set {value}",
+            "helm upgrade swimlet daemonset -n {} --reuse-values --set {value}",
             facts.namespace
         ));
     }
-    let current = profile
-        .parse()
-        .map(Profile::persistence)
-        .unwrap_or_default();
-    let is_faster = |other: Profile| other.persistence() < current;
-    let finding = match fastest_profile(week.longest_brief_ms.max(week.threshold_reached_ms)) {
+    let (_, delay) = node_mark_delay(status).unwrap_or_default();
+    let threshold = |profile: Profile| profile.for_delay(delay).persistence();
+    let current = profile.parse().map(threshold).unwrap_or_default();
+    if current <= threshold(Profile::Fast) {
+        return Check::ok(
+            name,
+            format!("{profile}; no profile detects a crash sooner"),
+        );
+    }
+    let outage = Duration::from_millis(week.longest_brief_ms.max(week.threshold_reached_ms));
+    // Of two profiles with the same threshold, the default is preferred.
+    let ignoring = [Profile::Default, Profile::Fast].into_iter();
+    let ignoring = ignoring.filter(|other| outage < threshold(*other));
+    let finding = match ignoring.min_by_key(|other| threshold(*other)) {
         // A day has working hours and a night of backups.
         _ if week.covered_ms < DAY_MS => {
             "is too little to recommend a profile, check again after a day".to_owned()
         }
-        Some(fastest) if is_faster(fastest) => format!("allows profile {}", fastest.as_str()),
+        Some(fastest) if threshold(fastest) < current => {
+            format!("allows profile {}", fastest.as_str())
+        }
         _ => "allows no faster profile".to_owned(),
     };
     Check::ok(name, format!("{profile}; {covered} of data {finding}"))

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use swimlet_cluster::watches::regime::tolerates;
+use swimlet_cluster::tolerates;
 
 use super::heartbeats::{Heartbeats, is_default, is_raised};
 use super::name_list;
@@ -52,7 +52,8 @@ fn leases(heartbeats: &Heartbeats<'_>) -> impl Iterator<Item = Duration> {
 
 fn would_change(changes: &str) -> Check {
     Check::warning(NAME, format!("an upgrade would {changes}")).next(format!(
-        "correct the ConfigMaps in kube-system before the next kubeadm upgrade or join: {GUIDE}"
+        "finish the step that is under way, or else correct the ConfigMaps in kube-system, before the \
+         next kubeadm upgrade or join: {GUIDE}"
     ))
 }
 
@@ -79,7 +80,12 @@ fn liveness_source(stored: Kubeadm, heartbeats: &Heartbeats<'_>) -> Option<Check
 
 /// Compares the Leases and the grace period.
 fn durations(Kubeadm { grace, lease, .. }: Kubeadm, heartbeats: &Heartbeats<'_>) -> Check {
-    let longest = leases(heartbeats).max();
+    // A node that is down has missed the latest step, so it shows nothing about the ConfigMap.
+    let running = heartbeats
+        .kubelets
+        .iter()
+        .filter(|kubelet| !kubelet.is_down);
+    let longest = running.filter_map(|kubelet| kubelet.lease).max();
     let (grace_s, lease_s) = (grace.as_secs(), lease.as_secs());
     let current = heartbeats.grace.filter(|_| heartbeats.is_grace_certain);
     let mut changes = Vec::new();
@@ -113,6 +119,10 @@ fn durations(Kubeadm { grace, lease, .. }: Kubeadm, heartbeats: &Heartbeats<'_>)
     let stored = format!("Leases of {lease_s} s and a grace period of {grace_s} s");
     if !changes.is_empty() {
         would_change(&changes.join("; and "))
+    } else if let Some(down) = heartbeats.describe_down(|kubelet| kubelet.lease > Some(lease)) {
+        let reason =
+            format!("not every Lease is as short as the {lease_s} s of kubelet-config yet. {down}");
+        Check::warning(NAME, reason)
     } else if current.is_none() || heartbeats.kubelets.is_empty() {
         let reason = format!("an upgrade sets {stored}, and the present settings cannot be read");
         Check::unknown(NAME, reason)

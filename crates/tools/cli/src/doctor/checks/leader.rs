@@ -1,6 +1,6 @@
 //! Whether exactly one aggregator leads, and why none does.
 
-use super::{APPLY, Check};
+use super::Check;
 use crate::doctor::election::fix_for;
 use crate::doctor::facts::Facts;
 use crate::status::describe_lease;
@@ -83,6 +83,6 @@ fn failure(facts: &Facts, mut reason: String, inspect: String) -> Check {
     }
     let fix = errors
         .iter()
-        .find_map(|error| fix_for(error, &facts.namespace, APPLY));
+        .find_map(|error| fix_for(error, &facts.namespace, &facts.apply_command()));
     Check::failed(NAME, reason).next(fix.unwrap_or(inspect))
 }

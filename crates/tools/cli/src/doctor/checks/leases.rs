@@ -1,6 +1,5 @@
 //! Whether heartbeat requests work, and so can take the place of node Leases.
 
-use super::admission::may_refuse_node_requests;
 use super::heartbeats::Heartbeats;
 use super::name_list;
 use crate::doctor::facts::Facts;
@@ -15,7 +14,9 @@ use swimlet_api::v1;
 const UNANSWERED_MAX: u64 = 1;
 /// How long a failed request is reported while requests to other nodes succeed.
 const FAILURE_REPORTED_FOR_MS: u64 = 5 * 60_000;
-const RESTORE: &str = "first set nodeLeaseDurationSeconds: 40 on every kubelet, then remove \
+pub(in crate::doctor) const NO_AGGREGATOR: &str = "no aggregator responds";
+pub(super) const OBSERVES: &str = "the mode is observe for some or all nodes";
+pub(super) const RESTORE: &str = "first set nodeLeaseDurationSeconds: 40 on every kubelet, then remove \
     --node-monitor-grace-period from the controller managers";
 const RESTORE_EXTERNAL: &str = "first set enableNodeLease: true on every kubelet, then \
     --node-liveness-source=kubelet on the controller managers";
@@ -36,13 +37,12 @@ pub(super) fn heartbeat_requests(
         // The check `detection` reports observe mode with nothing behind it.
         _ => return check,
     };
-    if can_replace_leases(facts, status) || check.health == Health::Unknown {
+    if (enforces && can_ask_every_kubelet(facts, status)) || check.health == Health::Unknown {
         return check;
     }
     // While requests work for some nodes, only the others are at risk.
-    let requests = status.heartbeat_requests.as_ref();
-    let works_on_some_nodes = requests
-        .is_some_and(|requests| requests.enabled && requests.askable > 0 && !requests.failing);
+    let requests = &status.heartbeat_requests;
+    let works_on_some_nodes = requests.enabled && requests.askable > 0 && !requests.failing;
     let health = if works_on_some_nodes && enforces {
         Health::Warning
     } else {
@@ -63,20 +63,17 @@ pub(super) fn heartbeat_requests(
 
 /// Checks heartbeat requests regardless of the Lease settings.
 fn check_requests(facts: &Facts, status: &v1::Status) -> Check {
-    let Some(requests) = &status.heartbeat_requests else {
-        let reason = format!("aggregator version {} does not report them", status.version);
-        return Check::unknown(NAME, reason);
-    };
+    let requests = &status.heartbeat_requests;
     if with_agent(requests) == 0 {
         return Check::unknown(NAME, "no node has an agent, so no kubelet can be asked");
     }
     if !requests.enabled && all_are_observed(status) {
         return Check::ok(NAME, "off in observe mode")
-            .next("to try them, set heartbeat-requests to always: docs/operate/rollout.md");
+            .next("to see what enforce mode would mark, set heartbeat-requests to always");
     }
     if !requests.enabled {
         let reason = format!("off, so no kubelet is asked. {}", cost_without_requests());
-        return Check::warning(NAME, reason).next("set heartbeat-requests to auto");
+        return Check::warning(NAME, reason).next("set heartbeat-requests to always");
     }
     let failed = failed_requests(facts, requests);
     let mut findings = vec![if failed.is_empty() {
@@ -128,18 +125,45 @@ fn requests_work(requests: &v1::HeartbeatRequests) -> bool {
     requests.enabled && all && !requests.failing && requests.unanswered <= UNANSWERED_MAX
 }
 
-/// Whether swimlet can take the place of node Leases. It then asks old kubelets through their Nodes.
-pub(super) fn can_replace_leases(facts: &Facts, status: &v1::Status) -> bool {
-    let Some(mut requests) = status.heartbeat_requests.clone() else {
-        return false;
+/// Returns what swimlet lacks of the requirements in docs/operate/relaxed.md. While there is anything,
+/// `doctor` advises no longer Leases, and scripts/kubeadm-leases refuses them.
+pub(in crate::doctor) fn unmet_requirements(facts: &Facts) -> Vec<&'static str> {
+    let Some(status) = facts.discovery.best_status() else {
+        return vec![NO_AGGREGATOR];
     };
-    if sends_requests_through_nodes(status) && !may_refuse_node_requests(facts) {
+    let aggregators = facts.discovery.aggregators.iter();
+    let responding = aggregators.filter(|pod| pod.status.is_some()).count();
+    let mut down = facts.down.iter();
+    let requirements = [
+        (status.leads, "no aggregator leads"),
+        (responding > 1, "only one aggregator responds"),
+        (all_are_enforced(status), OBSERVES),
+        (status.paused.is_none(), "swimlet is paused"),
+        (
+            can_ask_every_kubelet(facts, status),
+            "heartbeat requests do not work on every node with an agent",
+        ),
+        (
+            sends_requests_through_nodes(status),
+            "heartbeat requests through Nodes are off, or their admission policy may refuse them",
+        ),
+        (
+            down.all(|down| down.failed_mark.is_none()),
+            "swimlet fails to mark a node",
+        ),
+    ];
+    let unmet = requirements.into_iter().filter(|(is_met, _)| !is_met);
+    unmet.map(|(_, lack)| lack).collect()
+}
+
+/// Old kubelets count if they can be asked through their Nodes.
+fn can_ask_every_kubelet(facts: &Facts, status: &v1::Status) -> bool {
+    let mut requests = status.heartbeat_requests.clone();
+    if sends_requests_through_nodes(status) {
         let old = std::mem::take(&mut requests.unsupported);
         requests.askable = requests.askable.saturating_add(old);
     }
-    all_are_enforced(status)
-        && requests_work(&requests)
-        && failed_requests(facts, &requests).is_empty()
+    requests_work(&requests) && failed_requests(facts, &requests).is_empty()
 }
 
 /// Returns the unmarked nodes whose latest heartbeat request could not be made.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swimlet_roles::baseline::WINDOW;
+use swimlet_roles::BASELINE_WINDOW;
 
 use super::name_list;
 use crate::doctor::Check;
@@ -54,13 +54,7 @@ pub(super) fn kubelet_ports(facts: &Facts, status: &v1::Status) -> Check {
         let reason = "an answer on a shared address does not show which kubelet gave it";
         return Check::unknown(name, reason);
     }
-    // Older aggregators count ports, not nodes.
-    let by_port = v1::Kubelets {
-        nodes: status.mesh.ports,
-        reached: status.mesh.paths.min(status.mesh.ports),
-        ..v1::Kubelets::default()
-    };
-    let kubelets = status.mesh.kubelets.as_ref().unwrap_or(&by_port);
+    let kubelets = &status.mesh.kubelets;
     if let Some(first) = kubelets.without_address_names.first() {
         let reason = format!(
             "{} without an InternalIP or ExternalIP, which peers cannot check: {}",
@@ -77,7 +71,7 @@ pub(super) fn kubelet_ports(facts: &Facts, status: &v1::Status) -> Check {
     let mut text = format!(
         "{} reached {reached} of {nodes} in the last {} min",
         status.name,
-        WINDOW.as_secs() / 60
+        BASELINE_WINDOW.as_secs() / 60
     );
     if !kubelets.unreached_names.is_empty() {
         text = format!(
@@ -103,12 +97,12 @@ pub(super) fn kubelet_ports(facts: &Facts, status: &v1::Status) -> Check {
     Check::warning(name, reason).next("nc -vz NODE-IP 10250   # from the aggregator's host")
 }
 
-/// Checks the smallest buffer. Returns `None` if the aggregators are too old to report theirs.
+/// Checks the smallest buffer. Returns `None` if no aggregator responds.
 pub(super) fn receive_buffers(facts: &Facts, status: &v1::Status) -> Option<Check> {
     let name = "receive buffers";
     let aggregators = facts.discovery.aggregators.iter();
     let buffers: Vec<_> = aggregators
-        .filter_map(|pod| Some((pod.status.as_ref()?.mesh.receive_buffer_bytes?, &pod.node)))
+        .filter_map(|pod| Some((pod.status.as_ref()?.mesh.receive_buffer_bytes, &pod.node)))
         .collect();
     let (smallest, _) = buffers.iter().min()?;
     let nodes = status.nodes.monitored;

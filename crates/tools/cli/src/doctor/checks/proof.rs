@@ -23,10 +23,7 @@ pub(super) fn checks(facts: &Facts, status: &v1::Status) -> impl Iterator<Item =
         Check::failed("shared cause", format!("{}{quote}", findings.join("; ")))
             .next("see docs/operate/alerts.md#swimletmanycutofffromapi")
     });
-    let proof = status
-        .proof
-        .as_ref()
-        .filter(|proof| needing_proof(proof) > 0);
+    let proof = Some(&status.proof).filter(|proof| needing_proof(proof) > 0);
     let proof = proof.map(|proof| proof_of_life(facts, status, proof));
     shared.into_iter().chain(proof)
 }
@@ -46,8 +43,7 @@ fn proof_of_life(facts: &Facts, status: &v1::Status, proof: &v1::ProofOfLife) ->
         findings.extend(failing_checks.iter().map(describe));
     }
     let mut findings = findings.join("; ");
-    let requests = status.heartbeat_requests.as_ref();
-    if requests.is_some_and(|requests| requests.failing) {
+    if status.heartbeat_requests.failing {
         let reason = format!(
             "{findings}. Every node must keep the default Lease while heartbeat requests fail"
         );
@@ -119,7 +115,7 @@ fn split_by_default_lease<'a>(
     facts: &'a Facts,
     proof: &'a v1::ProofOfLife,
 ) -> (Vec<&'a str>, Vec<&'a str>) {
-    // The status names only the first nodes, and the verdicts of older aggregators flag none.
+    // The status names only the first nodes, and the verdicts may be unreadable.
     let flagged = facts.verdicts.iter().flat_map(|verdicts| &verdicts.nodes);
     let flagged = flagged
         .filter(|node| node.keep_lease)

@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swimlet_api::v1;
-use swimlet_cluster::watches::regime::{Source, tolerates};
-use swimlet_verdict::Verdict;
+use swimlet_cluster::{LivenessSource, tolerates};
+use swimlet_judge::Verdict;
 
 use super::backstop::WAY_BACK;
 use super::heartbeats::{Heartbeats, Kubelet, SLOW_GRACE, SLOW_LEASE, is_default, is_raised};
-use super::leases::can_replace_leases;
+use super::leases::unmet_requirements;
 use super::name_list;
 use crate::doctor::Check;
 use crate::doctor::facts::Facts;
@@ -22,11 +22,8 @@ use crate::text::{as_u64, count};
 const NAME: &str = "regime";
 const GUIDE: &str = "docs/operate/relaxed.md";
 const MANAGERS: &str = "on every kube-controller-manager";
-const REQUESTS_NOT_READY: &str = "do not reduce Lease writes until the mode is enforce and heartbeat \
-    requests work on every node with an agent";
 const GRACE_UNKNOWN: &str =
     "do not reduce Lease writes: swimlet cannot read the controller managers' grace period";
-const MARKS_FAIL: &str = "do not reduce Lease writes while swimlet fails to mark a node";
 const LEADER_HAS_OLD_GRACE: &str = "do not reduce Lease writes until the leader has read the new grace \
     period, and has started the proof checks";
 const OLD_KUBELETS: &str = "a kubelet before 1.34 keeps the old duration in its Lease, so check the \
@@ -38,6 +35,8 @@ const WRONG_ORDER: &str = "If kubelets have enableNodeLease: false, set it back 
     --node-liveness-source=external on every kube-controller-manager. Otherwise";
 /// The most Lease durations that the reason lists.
 const DURATIONS_MAX: usize = 4;
+/// So many nodes renew 30 Leases a second, which is no load for etcd.
+const SMALL_CLUSTER_MAX: usize = 300;
 
 pub(super) fn check(facts: &Facts, status: &v1::Status, heartbeats: &Heartbeats<'_>) -> Check {
     let report = &status.regime;
@@ -70,15 +69,22 @@ pub(super) fn check(facts: &Facts, status: &v1::Status, heartbeats: &Heartbeats<
     }
     let reason = format!("{}: {}", stage(heartbeats), describe_settings(heartbeats));
     let forward = match (obstacle(facts, status, heartbeats), heartbeats.grace) {
+        _ if should_keep_defaults(heartbeats) => None,
         (None, Some(grace)) => step_forward(heartbeats, grace),
-        (obstacle, _) => obstacle.map(str::to_owned),
+        (obstacle, _) => obstacle,
     };
     let back = step_back(heartbeats);
-    let requests = status.heartbeat_requests.as_ref();
-    let has_old_kubelets = requests.is_some_and(|requests| requests.unsupported > 0);
+    let has_old_kubelets = status.heartbeat_requests.unsupported > 0;
     let caveat = (has_old_kubelets && back.is_some()).then(|| OLD_KUBELETS.to_owned());
     let disabled = (lacks_leases(heartbeats) && back.is_some()).then(|| ENABLE_LEASES.to_owned());
     with_steps(reason, [forward, back, disabled, caveat])
+}
+
+/// Whether the cluster gains nothing from fewer Leases, and its operator has not begun to reduce them.
+fn should_keep_defaults(heartbeats: &Heartbeats<'_>) -> bool {
+    heartbeats.kubelets.len() <= SMALL_CLUSTER_MAX
+        && !heartbeats.has_long_lease()
+        && !heartbeats.grace.is_some_and(is_raised)
 }
 
 fn with_steps(reason: String, steps: impl IntoIterator<Item = Option<String>>) -> Check {
@@ -97,7 +103,7 @@ fn lacks_leases(heartbeats: &Heartbeats<'_>) -> bool {
 fn external(facts: &Facts, status: &v1::Status, heartbeats: &Heartbeats<'_>) -> Check {
     let source = &status.regime.liveness_source;
     let has_flags =
-        facts.leases.controller.and_then(|flags| flags.source) == Some(Source::External);
+        facts.leases.controller.and_then(|flags| flags.source) == Some(LivenessSource::External);
     let reason = if has_flags || source.gauge.is_some() || !source.declared_external {
         "external: the controller managers leave detection to swimlet"
     } else {
@@ -117,8 +123,8 @@ fn external(facts: &Facts, status: &v1::Status, heartbeats: &Heartbeats<'_>) -> 
     } else {
         "once every kube-controller-manager runs with --node-liveness-source=external,"
     };
-    let forward = (!renewing.is_empty()).then(|| match unreadiness(facts, status) {
-        Some(obstacle) => obstacle.to_owned(),
+    let forward = (!renewing.is_empty()).then(|| match unreadiness(facts) {
+        Some(obstacle) => obstacle,
         None => format!(
             "to end the Lease writes, {when} set enableNodeLease: false on {}",
             counted_names(&renewing)
@@ -270,33 +276,26 @@ fn describe_settings(heartbeats: &Heartbeats<'_>) -> String {
 }
 
 /// Returns why no step towards fewer Lease writes is safe yet.
-fn obstacle(
-    facts: &Facts,
-    status: &v1::Status,
-    heartbeats: &Heartbeats<'_>,
-) -> Option<&'static str> {
+fn obstacle(facts: &Facts, status: &v1::Status, heartbeats: &Heartbeats<'_>) -> Option<String> {
     let leaders_grace = status.regime.grace_s;
     let leaders_grace = leaders_grace.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
     if !heartbeats.is_grace_certain {
-        Some(GRACE_UNKNOWN)
-    } else if let Some(obstacle) = unreadiness(facts, status) {
+        Some(GRACE_UNKNOWN.to_owned())
+    } else if let Some(obstacle) = unreadiness(facts) {
         Some(obstacle)
     } else if heartbeats.grace.is_some_and(is_raised)
         && leaders_grace.is_some_and(|grace| !is_raised(grace))
     {
-        Some(LEADER_HAS_OLD_GRACE)
+        Some(LEADER_HAS_OLD_GRACE.to_owned())
     } else {
         None
     }
 }
 
 /// Returns why swimlet cannot take the place of the Leases yet.
-fn unreadiness(facts: &Facts, status: &v1::Status) -> Option<&'static str> {
-    if !can_replace_leases(facts, status) {
-        return Some(REQUESTS_NOT_READY);
-    }
-    let failed_mark = facts.down.as_ref()?.failed_mark.as_ref();
-    failed_mark.map(|_| MARKS_FAIL)
+fn unreadiness(facts: &Facts) -> Option<String> {
+    let unmet = unmet_requirements(facts).join(", and ");
+    (!unmet.is_empty()).then(|| format!("do not reduce Lease writes while {unmet}"))
 }
 
 /// The nodes whose Lease matches, except those that must keep the default one.
@@ -353,10 +352,12 @@ fn step_back(heartbeats: &Heartbeats<'_>) -> Option<String> {
     let off = heartbeats.nodes_with_lease(is_off);
     let not_default = heartbeats.nodes_with_lease(|lease| !is_default(lease));
     let kubelets_first = |seconds: u64, nodes: &[&str]| {
+        let down = heartbeats.describe_down(|kubelet| nodes.contains(&kubelet.node.name.as_str()));
+        let down = down.map(|down| format!(" ({down})")).unwrap_or_default();
         let nodes = counted_names(nodes);
         format!(
             "first set nodeLeaseDurationSeconds: {seconds} on {nodes}, and keep the grace \
-             period until then"
+             period until then{down}"
         )
     };
     if is_above_slow && !off.is_empty() {

@@ -13,10 +13,7 @@ pub(super) fn checks(facts: &Facts) -> Vec<Check> {
                       not revert a mark. Pause swimlet. Restart any API server that ran through the \
                       restore. Bump etcd's revision, or restart every kubelet and then the \
                       aggregators. Then resume";
-        checks.push(Check::warning("etcd", reason).next(format!(
-            "kubectl -n {} annotate lease {} swimlet.dev/pause=restore",
-            facts.namespace, facts.lease_name
-        )));
+        checks.push(Check::warning("etcd", reason).next(facts.lease_command("pause restore")));
     }
     if let Some(reverts) = responses().find(|reverts| !reverts.overdue.is_empty()) {
         let reason = format!(

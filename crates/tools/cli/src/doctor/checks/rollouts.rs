@@ -22,11 +22,21 @@ pub(super) fn checks(facts: &Facts) -> impl Iterator<Item = Check> {
             rollout.limit,
         );
         let strategy = json!({"rollingUpdate": {"maxUnavailable": rollout.needed}});
-        Check::warning("rollout", reason).next(format!(
+        let value = format!("{}.maxUnavailable={}", values_of(&rollout.daemon_set), rollout.needed);
+        Check::warning("rollout", reason).next(facts.workloads.helm.set(&value).unwrap_or_else(|| format!(
             "kubectl -n {} patch daemonset {} -p '{}'",
             facts.namespace,
             rollout.daemon_set,
             json!({"spec": {"updateStrategy": strategy}}),
-        ))
+        )))
     })
+}
+
+/// The key of a DaemonSet's Helm values.
+fn values_of(daemon_set: &str) -> &'static str {
+    match daemon_set {
+        "swimlet-network-probe" => "podNetwork",
+        "swimlet-connection-cleaner" => "connectionCleaner",
+        _ => "agent",
+    }
 }

@@ -1,5 +1,5 @@
-//! Finds changes that have not taken effect: settings in the ConfigMap, rollouts of Deployments, and
-//! observe mode under policies that enforce.
+//! Finds changes that have not taken effect, or will not: settings in the ConfigMap, rollouts of
+//! Deployments, observe mode under policies that enforce, and upgrades that Helm would refuse.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +10,12 @@ use swimlet_policy::{Mode, NodeLivenessPolicy};
 
 use super::{Check, name_list};
 use crate::doctor::facts::Facts;
+use crate::doctor::helm::Takeover;
 use crate::doctor::workloads::AGGREGATORS;
 use crate::text::count;
 
 const NAME: &str = "settings";
+pub(super) const HELM: &str = "Helm";
 /// A healthy rollout replaces a pod faster.
 const STALLED_AFTER_S: i64 = 30;
 
@@ -25,7 +27,24 @@ pub(super) fn checks(facts: &Facts) -> Vec<Check> {
         overruled_mode(facts),
         enforcing_policies(facts),
     ];
-    stalled.chain(settings.into_iter().flatten()).collect()
+    let takeovers = facts.workloads.helm.takeovers.iter();
+    let takeovers = takeovers.map(|takeover| blocked_upgrade(facts, takeover));
+    stalled
+        .chain(settings.into_iter().flatten())
+        .chain(takeovers)
+        .collect()
+}
+
+fn blocked_upgrade(facts: &Facts, takeover: &Takeover) -> Check {
+    let (namespace, object) = (&facts.namespace, &takeover.object);
+    let reason = format!(
+        "kubectl has changed {object}, so helm upgrade can fail with a conflict, after it has changed \
+         other objects and even the mode. Put that change into your values, and let Helm overwrite it"
+    );
+    let patch = takeover.release();
+    Check::warning(HELM, reason).next(format!(
+        "kubectl -n {namespace} patch {object} --type=json -p '{patch}'"
+    ))
 }
 
 fn statuses(facts: &Facts) -> impl Iterator<Item = &v1::Status> {
@@ -92,10 +111,7 @@ fn pending_changes(facts: &Facts) -> Option<Check> {
     );
     let namespace = &facts.namespace;
     let next = if should_observe(facts) && statuses(facts).any(|status| status.mode == "enforce") {
-        let lease = &facts.lease_name;
-        format!(
-            "kubectl -n {namespace} annotate lease {lease} swimlet.dev/pause=rollback   # stops marking now"
-        )
+        facts.lease_command("pause rollback") + "   # stops marking now"
     } else {
         format!(
             "kubectl -n {namespace} rollout restart deployment {AGGREGATORS}   # unless a rollout is under way"
@@ -120,7 +136,8 @@ fn overruled_mode(facts: &Facts) -> Option<Check> {
         || status.settings["mode"]["source"] == "--mode";
     (is_patched && started_enforcing(status) && status.mode == "observe").then(|| {
         let reason = "the Deployment sets enforce mode, but swimlet only observes, because the ConfigMap does not";
-        Check::warning(NAME, reason).next(format!("kubectl -n {} edit configmap swimlet", facts.namespace))
+        let edit = || format!("kubectl -n {} edit configmap swimlet", facts.namespace);
+        Check::warning(NAME, reason).next(facts.workloads.helm.set("mode=enforce").unwrap_or_else(edit))
     })
 }
 

@@ -62,7 +62,7 @@ pub(super) fn startup(facts: &Facts) -> impl Iterator<Item = Check> {
         let namespace = &facts.namespace;
         let (advice, next) = if facts.workloads.has_failing_rollout(workload) {
             (
-                ". A rollout is under way: roll it back, unless the cause is on those nodes",
+                ". A rollout is under way: roll it back, unless the cause is on those nodes. That also restores the earlier mode",
                 format!(
                     "helm rollback swimlet -n {namespace}   # or apply your previous kustomization"
                 ),

@@ -1,11 +1,10 @@
 //! The checks of marking: pauses, circuit breakers and holds.
 
 use swimlet_cluster::Hold;
-use swimlet_verdict::Verdict;
+use swimlet_judge::Verdict;
 
-use super::{APPLY, name_list};
+use super::name_list;
 use crate::doctor::Check;
-use crate::doctor::admission::NODE_POLICY;
 use crate::doctor::election::fix_for;
 use crate::doctor::facts::Facts;
 use crate::doctor::node_webhooks;
@@ -15,12 +14,11 @@ use crate::text::{as_u64, count};
 use swimlet_api::v1;
 use swimlet_api::v1::live::FailedMark;
 
+/// The admission policy that confines the aggregators' writes to Nodes.
+const NODE_POLICY: &str = "swimlet-nodes";
+
 pub(super) fn pause_and_breakers(facts: &Facts, status: &v1::Status) -> Check {
     let name = "writes";
-    let unpause = format!(
-        "kubectl -n {} annotate lease {} swimlet.dev/pause-",
-        facts.namespace, facts.lease_name
-    );
     let paused = facts
         .discovery
         .lease
@@ -28,7 +26,7 @@ pub(super) fn pause_and_breakers(facts: &Facts, status: &v1::Status) -> Check {
         .and_then(|lease| lease.paused.as_ref());
     if let Some(reason) = paused.or(status.paused.as_ref()) {
         let reason = format!("all writes are paused: {reason}. {}", facts.fallback());
-        return Check::warning(name, reason).next(unpause);
+        return Check::warning(name, reason).next(facts.lease_command("resume"));
     }
     if let Some(failed) = (facts.down.as_ref()).and_then(|down| down.failed_mark.as_ref()) {
         let reason = format!("swimlet cannot mark {}: {}", failed.node, failed.error);
@@ -80,7 +78,7 @@ fn fix_for_failed_mark(facts: &Facts, failed: &FailedMark) -> String {
     } else if mentions("AdmissionPolicy") {
         "exempt the ServiceAccount swimlet-aggregator from that policy".to_owned()
     } else {
-        fix_for(&failed.error, &facts.namespace, APPLY)
+        fix_for(&failed.error, &facts.namespace, &facts.apply_command())
             .unwrap_or_else(|| facts.explain_command(&failed.node))
     }
 }
@@ -127,5 +125,5 @@ pub(super) fn holds(facts: &Facts) -> Check {
     };
     let names: Vec<_> = indefinite.iter().map(|(name, _)| name).collect();
     let reason = format!("{what}; no expiry is set on: {}", name_list(&names));
-    Check::warning(name, reason).next(format!("kubectl annotate node {first} swimlet.dev/hold-"))
+    Check::warning(name, reason).next(facts.lease_command(&format!("resume --node {first}")))
 }

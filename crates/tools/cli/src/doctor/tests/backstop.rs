@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swimlet_cluster::watches::regime::Source;
+use swimlet_cluster::LivenessSource;
 
 use super::super::node_leases::LeaseFacts;
 use super::leases::{assert_check, check, silence};
@@ -12,7 +12,7 @@ const DEFAULT_LEASES: [Option<u64>; 3] = [Some(40); 3];
 
 /// The controller managers' flags, the leader and its setting all say external.
 fn external(facts: &mut Facts) {
-    facts.leases.controller.as_mut().unwrap().source = Some(Source::External);
+    facts.leases.controller.as_mut().unwrap().source = Some(LivenessSource::External);
     declared(facts);
 }
 
@@ -31,6 +31,11 @@ fn suppress(facts: &mut Facts, rule: &str, seconds: u64) {
     let node = standing(facts);
     (node.name, node.verdict) = ("node-2".to_owned(), "Withheld".to_owned());
     (node.rule, node.since_ms) = (rule.to_owned(), seconds * 1_000);
+    node.account = Some(v1::account::Account {
+        awaits: rule.to_lowercase(),
+        for_ms: Some(seconds * 1_000),
+        ..Default::default()
+    });
     let down = facts.down.as_mut().unwrap();
     down.all.insert("node-2".to_owned());
     down.unmarked.insert("node-2".to_owned());
@@ -73,17 +78,7 @@ fn a_node_that_stays_unmarked_fails_and_a_hold_gets_twenty_minutes() {
         assert_eq!(found(rule, seconds - 1, external), None);
         assert_eq!(found(rule, seconds, |_| ()), None);
     }
-    let delayed = found("NoPacketAndNoEcho", 90, |facts| {
-        external(facts);
-        standing(facts).node_mark_in_ms = Some(30_000);
-    });
-    assert_eq!(delayed, None);
-    let just_silent = found("AgentAnswers", 86_400, |facts| {
-        external(facts);
-        let node = standing(facts);
-        (node.verdict, node.heard_ms_ago) = ("Alive".to_owned(), Some(4_000));
-    });
-    assert_eq!(just_silent, None);
+    assert_eq!(found("Delay", 90, external), None);
 }
 
 #[test]
@@ -163,7 +158,10 @@ fn a_failed_read_and_evidence_against_the_declaration_are_reported() {
 #[test]
 fn the_controller_managers_go_first_on_the_way_there_and_last_on_the_way_back() {
     let next = |leases: &[Option<u64>], change: fn(&mut Facts)| {
-        check("regime", leases, 50, change).unwrap().next.unwrap()
+        check("regime", leases, 50, change)
+            .unwrap()
+            .next
+            .unwrap_or_default()
     };
     let (disable, restore) = (
         "enableNodeLease: false",

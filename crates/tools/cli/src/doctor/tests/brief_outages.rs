@@ -4,9 +4,9 @@ use std::sync::{Arc, Mutex};
 
 use serde_json::{Value, json};
 
-use super::super::brief_outages::needs_all_pods;
 use super::super::status_loops::StatusLoops;
 use super::*;
+use crate::aggregators::Discovery;
 
 const KEY: &str = "node.kubernetes.io/unreachable";
 
@@ -141,7 +141,8 @@ async fn cloudnative_pg_is_named_only_if_nothing_makes_its_pods_wait() {
     for (selectors, node, annotation, warns) in [
         ("cnpg.io/podRole=instance", "fast", None, false),
         ("app=db", "fast", None, false),
-        ("", "slow", None, true),
+        ("", "slow", None, false),
+        ("", "fast", None, true),
         ("", "fast", Some("true"), true),
         ("", "slow", Some("true"), false),
         ("", "fast", Some("false"), false),
@@ -172,6 +173,7 @@ async fn cloudnative_pg_is_named_only_if_nothing_makes_its_pods_wait() {
 async fn edbs_edition_is_named_if_the_selectors_cover_only_cloudnative_pg() {
     let mut pod = pod("edb-1", &[toleration(300)]);
     pod["metadata"]["labels"] = json!({ "k8s.enterprisedb.io/podRole": "instance" });
+    pod["spec"]["nodeName"] = json!("fast");
     for mode in ["observe", "enforce"] {
         let check = under_a_policy(mode, "cnpg.io/podRole=instance", vec![pod.clone()]).await;
         assert!(check.unwrap().reason.ends_with("cover: ns/edb-1"), "{mode}");
@@ -241,23 +243,42 @@ async fn pods_that_were_not_read_do_not_pass() {
 }
 
 /// During an incident, an operator should not wait for a list of all pods.
-#[test]
-fn pods_are_read_only_before_enforce_mode_and_without_the_delay() {
-    let reads = |mode: &str, delay: Value| {
+#[tokio::test]
+async fn pods_are_read_only_where_a_delay_is_short_and_all_only_before_enforce_mode() {
+    let lists = async |discovery: &Discovery| {
+        let queries = Arc::<Mutex<Vec<String>>>::default();
+        let log = Arc::clone(&queries);
+        let cluster = server::cluster(move |request, _| {
+            log.lock().unwrap().push(request.uri.to_string());
+            server::page(request, 0, |_| String::new())
+        });
+        BriefOutages::gather(&cluster, discovery).await;
+        let queries = queries.lock().unwrap();
+        let count = |part| queries.iter().filter(|uri| uri.contains(part)).count();
+        (count("/pods"), count("labelSelector"))
+    };
+    let (none, all, only_postgres) = ((0, 0), (1, 0), (2, 2));
+    for (mode, delay, of_policy, expected) in [
+        ("observe", "40s", None, none),
+        ("enforce", "40s", None, none),
+        ("observe", "1m", Some(40), none),
+        ("observe", "39s", None, all),
+        ("observe", "0s", None, all),
+        ("observe", "40s", Some(39), all),
+        ("enforce", "0s", None, only_postgres),
+        ("enforce", "40s", Some(0), only_postgres),
+    ] {
         let mut facts = healthy();
         let leader = status(&mut facts, 0);
         leader.mode = mode.to_owned();
         leader.settings = json!({ "node-mark-delay": { "value": delay } });
-        needs_all_pods(&facts.discovery)
-    };
-    assert!(reads("observe", Value::Null) && reads("observe", json!("39s")));
-    assert!(!reads("observe", json!("40s")) && !reads("observe", json!("1m")));
-    assert!(!reads("enforce", Value::Null));
-    let mut discovery = healthy().discovery;
-    discovery.aggregators = vec![AggregatorPod::default()];
-    assert!(!needs_all_pods(&discovery), "no aggregator responds");
-    discovery.aggregators.clear();
-    assert!(needs_all_pods(&discovery), "before the installation");
+        let policy = json!({ "mode": mode, "nodes": 1, "node_mark_delay_s": of_policy });
+        leader.policies = vec![serde_json::from_value(policy).unwrap()];
+        let found = lists(&facts.discovery).await;
+        assert_eq!(found, expected, "{mode} {delay} {of_policy:?}");
+    }
+    let before_the_installation = Discovery::default();
+    assert_eq!(lists(&before_the_installation).await, none);
 }
 
 #[tokio::test]

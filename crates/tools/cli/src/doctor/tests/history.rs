@@ -40,3 +40,20 @@ fn an_empty_short_or_unstored_record_never_advises_enforce() {
         |facts| facts.history_error = Some("too old".to_owned())
     ));
 }
+
+#[test]
+fn with_a_delay_the_default_profile_is_already_the_fastest() {
+    for (profile, reached_ms, words) in [
+        ("default", 0, "no profile detects a crash sooner"),
+        ("cautious", 0, "allows profile default"),
+        ("cautious", 1_000, "allows no faster profile"),
+    ] {
+        let check = observed("profile", |facts| {
+            status(facts, 0).settings =
+                serde_json::json!({ "node-mark-delay": { "value": "40s" } });
+            status(facts, 0).profile = profile.to_owned();
+            facts.history.days[2].threshold_reached_ms = reached_ms;
+        });
+        assert!(check.reason.ends_with(words), "{check:?}");
+    }
+}

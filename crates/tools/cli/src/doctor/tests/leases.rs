@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::json;
-use swimlet_cluster::watches::regime::{Controller, FLAGS_ARE_CURRENT, Source};
+use swimlet_cluster::{Controller, FLAGS_ARE_CURRENT, LivenessSource};
 
 use super::super::node_leases::{Kubeadm, LeaseFacts, NodeLease};
 use super::*;
@@ -29,7 +29,7 @@ pub(super) fn configure(facts: &mut Facts, leases: &[Option<u64>], grace: u64) {
         by_node: by_node.collect(),
         controller: Some(Controller {
             grace: Some(secs(grace)),
-            source: Some(Source::Kubelet),
+            source: Some(LivenessSource::Kubelet),
         }),
         ..LeaseFacts::default()
     };
@@ -77,13 +77,6 @@ pub(super) fn assert_check(check: Option<Check>, health: Health, words: &[&str])
 fn each_stage_gets_its_next_step_and_its_rollback() {
     let (flag, lease) = ("--node-monitor-grace-period", "nodeLeaseDurationSeconds:");
     for (leases, grace, stage, forward, back) in [
-        (
-            [40, 40],
-            50,
-            "default Leases: ",
-            format!("first set {flag}=3m"),
-            String::new(),
-        ),
         (
             [40, 40],
             180,
@@ -138,7 +131,7 @@ fn each_stage_gets_its_next_step_and_its_rollback() {
         requests(status(facts, 0)).unsupported = 1;
     });
     assert_check(old_kubelet, Health::Ok, &["before 1.34"]);
-    // Aggregators of 0.3.0 read the flags every ten minutes.
+    // The leader has not read the new flags yet.
     let leader_lags = check("regime", &[Some(40)], 180, |facts| {
         status(facts, 0).regime.grace_s = Some(50.0);
     });
@@ -273,7 +266,7 @@ fn flaps_outrank_the_flags_and_the_leases_outrank_the_leaders_samples() {
 fn longer_leases_are_advised_by_the_leaders_grace_period_only_if_it_has_just_read_the_flags() {
     for (controller, because, advice) in [
         (None, FLAGS_ARE_CURRENT, "Seconds: 86400"),
-        // It observed the grace period, or is of 0.3.0 and read the flags up to ten minutes ago.
+        // It observed the grace period, or read the flags long ago.
         (None, "", "do not reduce"),
         (Some(Controller::default()), "", "do not reduce"),
     ] {
@@ -299,7 +292,7 @@ fn longer_leases_are_not_advised_while_a_request_or_a_mark_fails() {
     assert_check(
         request_fails,
         Health::Ok,
-        &["do not reduce", "requests work"],
+        &["do not reduce", "requests do not work"],
     );
     let mark_fails = check("regime", &[Some(40); 3], 180, |facts| {
         let failed = serde_json::from_value(json!({ "node": "node-2", "error": "denied" }));
@@ -430,20 +423,25 @@ async fn nothing_is_promised_where_another_tool_owns_the_settings() {
 async fn an_upgrade_that_would_change_a_setting_of_the_kep_is_reported() {
     let (external, off) = ("node-liveness-source: external", "enableNodeLease: false");
     for (source, flag, kubelet, expected) in [
-        (Source::External, external, off, None),
+        (LivenessSource::External, external, off, None),
         (
-            Source::External,
+            LivenessSource::External,
             "",
             off,
             Some("remove --node-liveness-source"),
         ),
         (
-            Source::Kubelet,
+            LivenessSource::Kubelet,
             external,
             "",
             Some("set --node-liveness-source"),
         ),
-        (Source::Kubelet, "", off, Some("set enableNodeLease: false")),
+        (
+            LivenessSource::Kubelet,
+            "",
+            off,
+            Some("set enableNodeLease: false"),
+        ),
     ] {
         let kubeadm = stored("", flag, kubelet).await;
         let found = check("kubeadm", &[Some(200)], 180, |facts| {
@@ -546,7 +544,7 @@ fn an_overdue_heartbeat_is_named_with_the_time_until_kubernetes_marks_the_node()
     }
     let others: [fn(&mut Facts); 3] = [
         |facts| facts.nodes.as_mut().unwrap()[1].ready = false,
-        |facts| facts.verdicts.as_mut().unwrap().nodes[1].verdict = "Withheld".to_owned(),
+        |facts| facts.verdicts.as_mut().unwrap().nodes[1].account = Some(down_account()),
         // Only its clock is behind.
         |facts| facts.nodes.as_mut().unwrap()[1].reported_at = Some(now()),
     ];

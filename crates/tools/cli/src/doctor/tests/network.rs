@@ -23,7 +23,7 @@ fn no_check_passes_on_an_empty_set() {
         assert!(names.contains(&name), "{name} passed: {found:#?}");
     }
     assert_only_finding("kubelet ports", Health::Unknown, &["no kubelet"], |facts| {
-        status(facts, 0).mesh.ports = 0;
+        status(facts, 0).mesh.kubelets = v1::Kubelets::default();
     });
     let found = findings(|facts| {
         facts.discovery.aggregators.clear();
@@ -44,7 +44,7 @@ fn nodes_that_cannot_be_checked_are_named() {
     };
     let on_one_of_their_addresses = findings(|facts| {
         status(facts, 0).mesh.ports = 24;
-        status(facts, 0).mesh.kubelets = Some(reaching(6));
+        status(facts, 0).mesh.kubelets = reaching(6);
     });
     assert_eq!(on_one_of_their_addresses, []);
     assert_only_finding(
@@ -52,10 +52,10 @@ fn nodes_that_cannot_be_checked_are_named() {
         Health::Warning,
         &["5 of 6", "node-4"],
         |facts| {
-            status(facts, 0).mesh.kubelets = Some(v1::Kubelets {
+            status(facts, 0).mesh.kubelets = v1::Kubelets {
                 unreached_names: vec!["node-4".to_owned()],
                 ..reaching(5)
-            });
+            };
         },
     );
     assert_only_finding(
@@ -63,12 +63,12 @@ fn nodes_that_cannot_be_checked_are_named() {
         Health::Warning,
         &["ExternalIP", "node-4"],
         |facts| {
-            status(facts, 0).mesh.kubelets = Some(v1::Kubelets {
+            status(facts, 0).mesh.kubelets = v1::Kubelets {
                 nodes: 100,
                 without_address: 1,
                 without_address_names: vec!["node-4".to_owned()],
                 ..reaching(99)
-            });
+            };
         },
     );
 }
@@ -78,8 +78,8 @@ fn a_receive_buffer_is_reported_if_it_is_small_for_the_cluster() {
     let cluster = |nodes, follower_bytes| {
         move |facts: &mut Facts| {
             status(facts, 0).nodes.monitored = nodes;
-            status(facts, 0).mesh.receive_buffer_bytes = Some(4 << 20);
-            status(facts, 2).mesh.receive_buffer_bytes = Some(follower_bytes);
+            status(facts, 0).mesh.receive_buffer_bytes = 4 << 20;
+            status(facts, 2).mesh.receive_buffer_bytes = follower_bytes;
         }
     };
     assert_eq!(findings(cluster(277, 212_992)), []);
@@ -120,12 +120,12 @@ fn a_blocked_mesh_is_reported_with_its_ports() {
 fn the_port_of_a_node_that_is_down_needs_no_fix() {
     let found = findings(|facts| {
         facts.nodes.as_mut().unwrap()[3].unknown = true;
-        status(facts, 0).mesh.kubelets = Some(v1::Kubelets {
+        status(facts, 0).mesh.kubelets = v1::Kubelets {
             nodes: 6,
             reached: 5,
             unreached_names: vec!["node-4".to_owned()],
             ..v1::Kubelets::default()
-        });
+        };
     });
     assert_eq!(
         Vec::from_iter(found.iter().map(|(name, ..)| *name)),

@@ -9,10 +9,12 @@ use super::*;
 const NAME: &str = "proof of life";
 
 fn proof(facts: &mut Facts) -> &mut v1::ProofOfLife {
-    status(facts, 0).proof.insert(v1::ProofOfLife {
+    let proof = &mut status(facts, 0).proof;
+    *proof = v1::ProofOfLife {
         passing: 5,
         ..v1::ProofOfLife::default()
-    })
+    };
+    proof
 }
 
 #[test]

@@ -6,7 +6,7 @@ use swimlet_policy::NodeLivenessPolicy;
 use super::*;
 
 /// Adds a ConfigMap with `data`. The aggregators started with `enforce` and `fast`, and are in `mode`.
-fn configure(facts: &mut Facts, data: &Value, mode: &str) {
+pub(super) fn configure(facts: &mut Facts, data: &Value, mode: &str) {
     let env = ["mode", "profile"].map(|key| {
         let source = json!({"configMapKeyRef": {"name": "swimlet", "key": key}});
         json!({"name": format!("SWIMLET_{}", key.to_uppercase()), "valueFrom": source})
@@ -68,7 +68,7 @@ fn only_an_aggregator_that_still_enforces_calls_for_a_pause() {
         check.reason.ends_with("mode=observe on node-2"),
         "{check:?}"
     );
-    assert!(check.next.unwrap().contains("swimlet.dev/pause="));
+    assert!(check.next.unwrap().starts_with("swimlet pause "));
 }
 
 #[test]

@@ -22,7 +22,7 @@ fn one_aggregator_on_an_on_demand_node_is_enough() {
 
 #[tokio::test]
 async fn doctor_knows_the_labels_that_the_aggregators_avoid() {
-    let manifest = include_str!("../../../../../daemonset/base/aggregator.yaml");
+    let manifest = include_str!("../../../../../../daemonset/base/aggregator.yaml");
     let manifest: Value = serde_saphyr::from_str(manifest).unwrap();
     let affinity = &manifest["spec"]["template"]["spec"]["affinity"]["nodeAffinity"];
     let preferences = &affinity["preferredDuringSchedulingIgnoredDuringExecution"];

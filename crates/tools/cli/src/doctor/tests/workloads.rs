@@ -223,7 +223,7 @@ async fn the_agents_own_error_and_its_kubelets_event_are_quoted_with_their_times
 
 #[tokio::test]
 async fn renamed_objects_are_the_only_finding() {
-    let manifest = include_str!("../../../../../daemonset/base/aggregator.yaml");
+    let manifest = include_str!("../../../../../../daemonset/base/aggregator.yaml");
     let mut deployment: Value = serde_saphyr::from_str(manifest).unwrap();
     let gather = async |deployment: &Value| {
         let items = json!({ "metadata": {}, "items": [deployment] });

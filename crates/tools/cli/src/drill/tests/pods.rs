@@ -26,8 +26,11 @@ async fn a_pod_is_admitted_like_the_agent_and_refuses_sidecars_like_the_network_
     );
     assert_eq!(pod["spec"]["tolerations"], json!([{ "key": "dedicated" }]));
     assert_eq!(pod["spec"]["priorityClassName"], Value::Null);
+    let annotations = &pod["metadata"]["annotations"];
+    assert_eq!(annotations["swimlet.dev/wait-for-node"], "false");
 
-    let probe = include_str!("../../../../../daemonset/components/pod-network/network-probe.yaml");
+    let probe =
+        include_str!("../../../../../../daemonset/components/pod-network/network-probe.yaml");
     let probe: Value = serde_saphyr::from_str(probe).unwrap();
     for kind in ["labels", "annotations"] {
         let fields = probe["spec"]["template"]["metadata"][kind]

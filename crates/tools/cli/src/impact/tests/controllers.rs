@@ -137,6 +137,10 @@ async fn a_cloud_controllers_taint_ends_no_mark_delay() {
     let cloud = json!({ "name": "cloud", "type": "CloudShutdownTaint" });
     let both = MockCluster::new()
         .fenced()
+        .with(
+            "services",
+            [object("db", json!({ "selector": { "app": "db" } }))],
+        )
         .with("status.settings.wait-for-node-selectors.value", "app=db")
         .with(&format!("{methods}.+"), &cloud);
     assert_eq!(both.swimlet(DB).await, Timed(8));
@@ -145,4 +149,23 @@ async fn a_cloud_controllers_taint_ends_no_mark_delay() {
         assert_eq!(mock.new_requests("a1").await[1], Timed(40));
         assert_eq!(mock.swimlet(DB).await, Timed(48));
     }
+}
+
+#[tokio::test]
+async fn a_template_with_a_node_name_gets_no_recovery_and_no_patch() {
+    let owning = |field: &str| json!([{ "fieldsV1": { "f:spec": { field: {} } } }]);
+    let scheduled = MockCluster::new().fenced();
+    for (index, workload) in [WEB, DB].into_iter().enumerate() {
+        let path = format!("pods.{index}.metadata.managedFields");
+        let movable = scheduled.with(&path, owning("f:containers"));
+        assert_eq!(movable.swimlet(workload).await, Timed(8));
+        let pinned = scheduled.with(&path, owning("f:nodeName"));
+        assert_eq!(pinned.outages(workload).await, Some([UntilNodeReturns; 2]));
+    }
+    let pinned = MockCluster::new().with("pods.0.metadata.managedFields", owning("f:nodeName"));
+    let text = pinned.text().await;
+    assert!(
+        text.contains("sets nodeName") && !text.contains("patch"),
+        "{text}"
+    );
 }

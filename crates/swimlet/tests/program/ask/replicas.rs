@@ -1,0 +1,52 @@
+//! What `doctor` reads and says about the two steps of a mark.
+
+use swimlet_fake_api::Verb;
+
+use super::endpoints::check;
+use super::*;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_lists_all_pods_only_with_a_short_delay() {
+    for (flags, is_short) in [(&[][..], false), (&["--node-mark-delay=0s"], true)] {
+        let mut place = Place::new(23).await;
+        // It has no toleration, so the taint of a marked Node evicts it at once.
+        let client = place.fake_api.client().unwrap();
+        swimlet_fixtures::control_plane::make_pod(&client, "node-1", "osd", Some("True")).await;
+        place.start_aggregator_with(flags).await;
+        let found = check(&place, "brief outages");
+        let warns = found["reason"].to_string().contains("default/osd");
+        assert_eq!((warns, found.is_null()), (is_short, !is_short), "{found:#}");
+
+        let lists = Matcher::any().resource("pods").verb(Verb::List);
+        let mut requests = place.fake_api.requests();
+        requests.retain(|request| lists.matches(request) && request.namespace.is_none());
+        // The aggregator's own lists have a label selector.
+        requests.retain(|request| !request.query.contains("labelSelector"));
+        assert_eq!(requests.len(), usize::from(is_short), "{requests:#?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_the_permissions_for_workloads_doctor_warns() {
+    let mut place = Place::new(24).await;
+    place.start_aggregator().await;
+    // The check of the required permissions must have ended, so that it sees none of the answers below.
+    place.until("the RBAC check", |place| {
+        check(place, "RBAC")["health"] == "fine"
+    });
+    let check_with = |allowed: bool| {
+        let review = json!({"spec": {}, "status": {"allowed": allowed}});
+        let reviews = Matcher::any().resource("selfsubjectaccessreviews");
+        place.fake_api.clear_answers();
+        let answer = Answer::json(StatusCode::CREATED, &review);
+        place.fake_api.answer_all(reviews, answer);
+        check(&place, "replicas")
+    };
+    assert_eq!(check_with(true)["health"], "fine");
+    let found = check_with(false);
+    assert_eq!(found["health"], "odd", "{found:#}");
+    for resource in ["replicasets", "replicationcontrollers", "daemonsets"] {
+        let permission = format!("get {resource}");
+        assert!(found.to_string().contains(&permission), "{found:#}");
+    }
+}
