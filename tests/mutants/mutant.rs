@@ -1,4 +1,4 @@
-//! The module that mutants.py adds to its copy of the judge. Each process runs one test.
+//! The module that mutants.py adds to its copy of each crate. Each process runs one test.
 
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};

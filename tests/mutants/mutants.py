@@ -1,4 +1,4 @@
-"""Switches off each condition of the judge's rules, facts and gate in turn, and lists those that no test notices.
+"""Switches off each condition of the rules, the facts, the gate and the pod marker, and lists those that no test notices.
 
 A survivor is a finding to read, and does not fail the run. Its condition may be redundant, may only save time, or may
 be guarded by a simulator scenario, which this script does not run. Add a test only for a behaviour that a user relies
@@ -24,8 +24,13 @@ from pathlib import Path
 import tree_sitter_rust
 from tree_sitter import Language, Node, Parser
 
-JUDGE = Path("crates/verdict/src")
-MUTATED = ("rules.rs", "rules/**/*.rs", "facts.rs", "facts/**/*.rs", "judge/gate.rs")
+CRATES = Path("crates/detection")
+# The mutated files of each crate, and the test targets that face their mutants, the cheapest first.
+MUTATED = {
+    "judge": ("rules.rs", "rules/**/*.rs", "facts.rs", "facts/**/*.rs", "judge/gate.rs", "judge/pod_*.rs"),
+    "client": ("pods.rs", "pods/**/*.rs"),
+}
+TESTS = {"judge": ("--lib", "--test=judge"), "client": ("--lib",)}
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", "target")).resolve()
 COPY = TARGET / "mutants"
 PARSER = Parser(Language(tree_sitter_rust.language()))
@@ -93,9 +98,10 @@ def conditions(node: Node) -> Iterator[tuple[Node, str]]:
 
 def find_mutants() -> list[Mutant]:
     mutants: list[Mutant] = []
-    if missing := [pattern for pattern in MUTATED if not any(JUDGE.glob(pattern))]:
-        sys.exit(f"{JUDGE} has no {', '.join(missing)}; update MUTATED")
-    for path in sorted(path for pattern in MUTATED for path in JUDGE.glob(pattern)):
+    found = {(crate, it): sorted((CRATES / crate / "src").glob(it)) for crate in MUTATED for it in MUTATED[crate]}
+    if missing := [f"{crate} has no {pattern}" for (crate, pattern), paths in found.items() if not paths]:
+        sys.exit(f"{', '.join(missing)}; update MUTATED")
+    for path in (path for paths in found.values() for path in paths):
         if path.name == "tests.rs":
             continue
         root = PARSER.parse(path.read_bytes()).root_node
@@ -128,19 +134,21 @@ def write_copy(mutants: list[Mutant]) -> None:
     for path in filter(Path.is_file, map(Path, files.split("\0"))):
         (COPY / path).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy2(path, COPY / path)
-    for path in JUDGE.rglob("*.rs"):
-        (COPY / path).write_bytes(instrument(path, [mutant for mutant in mutants if mutant.path == path]))
-    shutil.copy(Path(__file__).with_name("mutant.rs"), COPY / JUDGE)
-    root, manifest = COPY / JUDGE / "lib.rs", COPY / JUDGE.with_name("Cargo.toml")
-    root.write_text(f"#![allow(warnings)]\n{root.read_text()}mod mutant;\n")
-    # With its own version, the copy shares the built dependencies and never replaces the real crate.
-    manifest.write_text(manifest.read_text().replace("\nversion.workspace = true", '\nversion = "0.0.0"'))
+    for crate in MUTATED:
+        source = CRATES / crate / "src"
+        for path in source.rglob("*.rs"):
+            (COPY / path).write_bytes(instrument(path, [mutant for mutant in mutants if mutant.path == path]))
+        shutil.copy(Path(__file__).with_name("mutant.rs"), COPY / source)
+        root, manifest = COPY / source / "lib.rs", COPY / source.with_name("Cargo.toml")
+        root.write_text(f"#![allow(warnings)]\n{root.read_text()}mod mutant;\n")
+        # With its own version, the copy shares the built dependencies and never replaces the real crate.
+        manifest.write_text(manifest.read_text().replace("\nversion.workspace = true", '\nversion = "0.0.0"'))
 
 
-def build(target: str) -> str:
+def build(crate: str, target: str) -> str:
     """Compiles one test target of the copy, and returns its program."""
-    profile = "--config=profile.dev.package.swimlet-verdict"
-    command = ["cargo", "test", "--quiet", "--no-run", "--package=swimlet-verdict", target]
+    profile = "--config=profile.dev.package.swimlet-judge"
+    command = ["cargo", "test", "--quiet", "--no-run", f"--package=swimlet-{crate}", target]
     command += [f"--target-dir={TARGET}", "--message-format=json-render-diagnostics"]
     command += [f"{profile}.opt-level=0", f"{profile}.incremental=true", f"{profile}.codegen-units=64"]
     messages = map(json.loads, subprocess.check_output(command, cwd=COPY, text=True).splitlines())
@@ -159,8 +167,8 @@ def baseline(program: str) -> list[tuple[Test, set[int]]]:
     return [(test, set(map(int, re.findall(r"mutants: reaches (\d+)", logs[test])))) for test in tests]
 
 
-def missed_by(target: str, mutants: list[Mutant]) -> list[Mutant]:
-    tests = baseline(build(target)) if mutants else []
+def missed_by(crate: str, target: str, mutants: list[Mutant]) -> list[Mutant]:
+    tests = baseline(build(crate, target)) if mutants else []
     return [
         mutant
         for mutant in mutants
@@ -183,7 +191,12 @@ def main() -> None:
             parser.error(f"--sample must be between 1 and {len(chosen)}")
         chosen = random.Random(options.seed).sample(chosen, options.sample)
     write_copy(mutants)
-    survivors = missed_by("--test=judge", missed_by("--lib", chosen))
+    survivors: list[Mutant] = []
+    for crate, targets in TESTS.items():
+        left = [mutant for mutant in chosen if mutant.path.is_relative_to(CRATES / crate)]
+        for target in targets:
+            left = missed_by(crate, target, left)
+        survivors += left
     for mutant in survivors:
         print(f"  missed {mutant}")
     print(f"{len(chosen)} mutants: {len(chosen) - len(survivors)} caught, {len(survivors)} survived")

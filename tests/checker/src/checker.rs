@@ -57,6 +57,8 @@ struct History {
     echoed_as_suspect: Option<Duration>,
     /// Whether its kubelet has announced a shutdown.
     is_shutting_down: bool,
+    /// See [`Checker::set_pods_reverted`].
+    are_pods_reverted: bool,
     outage: Option<Outage>,
 }
 
@@ -122,6 +124,14 @@ impl Checker {
         }
     }
 
+    /// Sets whether a kubelet has returned to Ready pods, and left its Node Unknown. The node then counts as
+    /// unmarked, so [`Rule::NotLater`] applies to its next failure.
+    pub fn set_pods_reverted(&mut self, node: usize, are_reverted: bool) {
+        if let Some(history) = self.nodes.get_mut(node) {
+            history.are_pods_reverted = are_reverted;
+        }
+    }
+
     /// Sets whether no heartbeat request can go through a node's pod: admission denies it, the
     /// kubelet is too old, or no agent pod runs. A missing echo then excuses no mark.
     pub fn set_requests_refused(&mut self, node: usize, are_refused: bool) {
@@ -177,9 +187,15 @@ impl Checker {
     /// Returns whether a mark at the time of the latest observation would violate [`Rule::NotWrong`].
     #[must_use]
     pub fn would_be_wrong(&self, node: usize) -> bool {
-        self.nodes.get(node).is_some_and(|history| {
-            history.last_renewal == Some(self.now) && !self.looks_dead(node, history)
-        })
+        let is_live = |history: &History| history.last_renewal == Some(self.now);
+        self.nodes.get(node).is_some_and(is_live) && !self.looks_dead(node)
+    }
+
+    /// Returns whether [`Exemption::NoPeersAndNoEcho`] applies to a mark at the time of the latest observation.
+    #[must_use]
+    pub fn looks_dead(&self, node: usize) -> bool {
+        let looked_dead = self.nodes.get(node).and_then(|history| history.looked_dead);
+        self.is_within(looked_dead, RENEWAL) && !self.others_echo(node)
     }
 
     /// Returns the failed nodes that must still be marked, and whose deadline has not passed. A history that
@@ -218,6 +234,7 @@ impl Checker {
         exemption: Option<Exemption>,
     ) -> Option<Violation> {
         let (now, extra_time) = (self.now, self.nodes[index].extra_time);
+        let is_marked = self.nodes[index].is_marked(node);
         let outage = self.nodes[index].outage.as_mut().filter(|it| !it.closed)?;
         outage.extra_time = outage.extra_time.max(extra_time);
         let lasted = now.saturating_sub(outage.began);
@@ -231,17 +248,17 @@ impl Checker {
             MARKED_WITHIN
         };
         let deadline = bound + outage.extra_time;
-        let overdue = !node.is_unknown && now.saturating_sub(since) > deadline;
+        let overdue = !is_marked && now.saturating_sub(since) > deadline;
         let late = lasted > deadline;
-        if (node.is_unknown || late) && !std::mem::replace(&mut outage.counted, true) {
+        if (is_marked || late) && !std::mem::replace(&mut outage.counted, true) {
             let excuse = outage.stopped.filter(|_| late).map(|(why, _)| why);
             self.tally.not_later.record(excuse);
             if excuse.is_none() {
                 self.bounds.record(bound, lasted);
             }
         }
-        outage.closed = node.is_unknown || overdue;
-        if node.is_unknown {
+        outage.closed = is_marked || overdue;
+        if is_marked {
             self.failures.push(Failure {
                 node: index,
                 began: outage.began,
@@ -259,7 +276,7 @@ impl Checker {
 
     fn not_wrong(&mut self, node: usize, history: &History) -> Option<Violation> {
         let is_live = history.last_renewal == Some(self.now);
-        let exempt = (is_live || history.is_intermittent) && self.looks_dead(node, history);
+        let exempt = (is_live || history.is_intermittent) && self.looks_dead(node);
         self.tally
             .not_wrong
             .record(exempt.then_some(Exemption::NoPeersAndNoEcho));
@@ -267,10 +284,6 @@ impl Checker {
             rule: Rule::NotWrong,
             text: format!("node {node} was marked, although its kubelet could renew a Lease"),
         })
-    }
-
-    fn looks_dead(&self, node: usize, history: &History) -> bool {
-        self.is_within(history.looked_dead, RENEWAL) && !self.others_echo(node)
     }
 
     fn not_hasty(&mut self, node: usize, history: &History) -> Option<Violation> {
@@ -309,6 +322,10 @@ impl Checker {
 }
 
 impl History {
+    const fn is_marked(&self, node: &Node) -> bool {
+        node.is_unknown && !self.are_pods_reverted
+    }
+
     fn has_shut_down(&self, node: &Node) -> bool {
         self.is_shutting_down && node.answers == Held::Never && node.fails_visibly
     }
@@ -345,7 +362,7 @@ impl History {
         let is_covered = node.exists && (node.has_agent_pod || self.has_shut_down(node));
         if node.can_renew != Held::Never || !is_covered {
             self.outage = None;
-        } else if !node.is_unknown {
+        } else if !self.is_marked(node) {
             self.outage.get_or_insert(Outage {
                 began: before,
                 stopped: None,

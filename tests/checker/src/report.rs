@@ -82,7 +82,6 @@ pub struct Tally {
 
 /// How many failures [`Rule::NotLater`] held to each of its two bounds. Exempt failures count in neither.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Bounds {
     /// Failures that were held to [`MARKED_WITHIN`].
     pub single: u64,

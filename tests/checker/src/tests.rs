@@ -66,6 +66,19 @@ impl Run {
 }
 
 #[test]
+fn reverted_pods_under_an_unknown_node_have_the_deadline_of_a_new_failure() {
+    for (are_reverted, expected) in [(false, &[][..]), (true, &[Rule::NotLater])] {
+        let mut run = Run::with(Node {
+            is_unknown: true,
+            ..CRASHED
+        });
+        run.checker.set_pods_reverted(0, are_reverted);
+        assert_eq!(run.pass(85), []);
+        assert_eq!(run.pass(1), expected);
+    }
+}
+
+#[test]
 fn a_failure_is_overdue_after_85_s_and_reported_once() {
     for failed in [CRASHED, KUBELET_DEAD] {
         let mut run = Run::with(failed);

@@ -59,7 +59,6 @@ pub struct Node {
 
 /// What was true of heartbeat requests through a Node's status. The default is that none is made.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct NodeRequests {
     /// They were on and accepted, and the kubelet's TLS answers did not stand in for them.
     pub are_accepted: bool,
@@ -71,7 +70,6 @@ pub struct NodeRequests {
 
 /// The state of a kubelet's process, and what its agent shows of the host meanwhile.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Kubelet {
     /// It ran at some time, whether or not it reached the API server.
     #[default]

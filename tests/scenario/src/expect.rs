@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use swimlet_verdict::{Brake, Notice, Rule, Verdict};
+use swimlet_judge::{Brake, Notice, Rule, Verdict};
 
 use crate::NodeId;
 use crate::units::Span;
@@ -32,7 +32,8 @@ pub enum Expect {
         #[serde(default = "once")]
         times: u32,
     },
-    /// The pods of each of the nodes are marked exactly `times` times during the node mark delay.
+    /// The replicas of each of the nodes are marked exactly `times` times during the node mark delay.
+    /// Without this, they may be marked where the Node may be.
     PodsMarked {
         /// The nodes whose pods must be marked.
         of: Of,

@@ -33,7 +33,6 @@ pub enum ScenarioError {
 
 /// The contents of a scenario file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ScenarioFile {
     /// The cluster, its faults and the expected results.
     pub scenario: Scenario,

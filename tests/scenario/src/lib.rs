@@ -4,17 +4,20 @@
 //! simulator, and the generated TOML code would be half of that work.
 
 mod expect;
-pub mod fault;
+mod fault;
 mod file;
 mod scenario;
 mod setting;
-pub mod topology;
-pub mod units;
+mod topology;
+mod units;
 
 pub use expect::{Expect, NoticeKind, Of, VerdictName};
+pub use fault::{Block, Fault, KubeletState, Part, Port, Return, Target};
 pub use file::{ScenarioError, ScenarioFile, parse};
 pub use scenario::{Event, Scenario};
 pub use setting::{Feature, Pool, Setting};
+pub use topology::{Guard, Latency, Network, Profile, Start, Topology, TopologyError};
+pub use units::{Ppm, Span, UnitError};
 
 /// A node's index in the simulated cluster. IDs are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize)]

@@ -11,7 +11,6 @@ use crate::units::Span;
 /// Something that an operator has set up for a part of the run. It does not count as a fault.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Setting {
     /// When it begins, from the start of the run.
     #[serde(default)]
@@ -28,7 +27,6 @@ pub struct Setting {
 /// What a [`Setting`] sets up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-#[non_exhaustive]
 pub enum Feature {
     /// A `NodeLivenessPolicy`. A node with several gets the most cautious values, and every limit.
     Pool(Pool),
@@ -60,6 +58,12 @@ pub enum Feature {
         /// The time between two comparisons of the Node's status with the kubelet's.
         period: Span,
     },
+    /// The loop in which the kubelets revert the marks of their pods. Its period is 10 s, like that of the
+    /// status loop, and a longer one lets the Node come first.
+    PodLoop {
+        /// The time between two comparisons of the pods' statuses with the kubelet's.
+        period: Span,
+    },
     /// A CPU limit for each aggregator on these nodes. Of several, the lowest applies.
     AggregatorCpu {
         /// The limit, where 1,000 is one core.
@@ -84,7 +88,6 @@ pub enum Feature {
 /// The values of a `NodeLivenessPolicy`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Pool {
     /// Whether the pool is in observe mode.
     pub observe: bool,
@@ -119,6 +122,11 @@ impl Setting {
     pub(crate) fn error(&self, topology: &Topology, run_ends: Span) -> Option<String> {
         if self.at >= run_ends {
             return Some(format!("at = {}: the run ends at {run_ends}", self.at));
+        }
+        if let Feature::StatusLoop { period } | Feature::PodLoop { period } = self.what
+            && period == Span::ZERO
+        {
+            return Some("period = 0s: a loop needs a longer period".to_owned());
         }
         let count = topology.nodes;
         let unknown = self.nodes.iter().flatten().find(|node| **node >= count)?;

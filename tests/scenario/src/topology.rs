@@ -17,8 +17,8 @@ pub struct Topology {
     pub aggregators: u16,
     /// The judges' profile, which sets the failure threshold.
     pub profile: Profile,
-    /// How long after a failure began its Node is marked. Above 50 s, marks may miss the deadline of
-    /// the invariant `not_later`.
+    /// How long after a failure began its Node is marked; 40 s by default. Its replicas are marked
+    /// at once. With zero, the Node is marked first, and then all its pods.
     pub node_mark_delay: Span,
     /// The kubelets' `nodeLeaseDurationSeconds`; zero disables node Leases.
     pub lease: Span,
@@ -26,8 +26,6 @@ pub struct Topology {
     pub status_report: Span,
     /// The node lifecycle controller's `--node-monitor-grace-period`; zero disables the controller.
     pub in_tree_grace: Span,
-    /// No longer used: the cluster has no limit on marked nodes. 1 to 100 percent.
-    pub brake_share: Option<u8>,
     /// Whether the cluster starts already formed or cold.
     pub start: Start,
     /// The number of nodes without an agent. They have the highest indexes.
@@ -78,9 +76,6 @@ pub enum TopologyError {
         /// The configured number of nodes.
         nodes: u32,
     },
-    /// `brake_share` is not between 1 and 100.
-    #[error("brake_share = {0}: it is a percentage, 1 to 100")]
-    BrakeShare(u8),
     /// `lease` is neither zero nor at least 4 s.
     #[error("lease = {0}: kubelets renew every quarter of it; use at least 4s, or 0s for no Lease")]
     Lease(Span),
@@ -91,9 +86,9 @@ pub enum TopologyError {
 
 /// The maximum number of nodes. The member table has room for this many, plus aggregators and
 /// replaced nodes.
-pub const NODES_MAX: u32 = 15_000;
+pub(crate) const NODES_MAX: u32 = 15_000;
 /// The maximum number of aggregators in a topology.
-pub const AGGREGATORS_MAX: u16 = 8;
+pub(crate) const AGGREGATORS_MAX: u16 = 8;
 
 /// The initial state of a simulated cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -110,7 +105,7 @@ pub enum Start {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Profile {
-    /// A failure threshold of 4 s.
+    /// A failure threshold of 1 s for replicas, and of 4 s for the Node.
     #[default]
     Default,
     /// A failure threshold of 1 s.
@@ -212,11 +207,10 @@ impl Default for Topology {
             zones: 3,
             aggregators: 3,
             profile: Profile::Default,
-            node_mark_delay: Span::ZERO,
+            node_mark_delay: Span::from_secs(swimlet_judge::DEFAULT_NODE_MARK_DELAY.as_secs()),
             lease: Span::from_secs(40),
             status_report: Span::from_secs(300),
             in_tree_grace: Span::ZERO,
-            brake_share: None,
             start: Start::Formed,
             agentless: 0,
             healthz: true,
@@ -278,11 +272,6 @@ impl Topology {
         }
         if agentless > nodes - u32::from(aggregators) {
             return Err(TopologyError::Agentless { agentless, nodes });
-        }
-        if let Some(share) = self.brake_share
-            && !(1..=100).contains(&share)
-        {
-            return Err(TopologyError::BrakeShare(share));
         }
         if lease != Span::ZERO && lease < Span::from_secs(4) {
             return Err(TopologyError::Lease(lease));

@@ -8,33 +8,33 @@ mod workloads;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swimlet_cluster::election::state::{Action, Seen, Timing};
-use swimlet_cluster::watches::regime::Look;
-use swimlet_protocol::Moment;
-use swimlet_verdict::{
-    Decision, HeartbeatRequest, LeaseRead, NodeRef, NodeRoute, ReadyStatus, Routes, WriteOutcome,
+use swimlet_client::{ElectionAction, LeaseSeen, Look, Timing};
+use swimlet_judge::{
+    Decision, HeartbeatRequest, LeaseRead, NodeRef, NodeRoute, Routes, WriteOutcome,
 };
+use swimlet_protocol::Moment;
 
 use crate::env::Env;
 use crate::event::{Event, Operation, PodStatus, Reply, Request, WatchEvent};
 use crate::fault_count::FaultCount;
 use crate::host::Stalled;
-use crate::record::{MemberId, NodeId, What};
-use crate::units::Span;
+use crate::record::{MemberId, NodeId, PodWrite, What};
 use pods::AgentPods;
 use sessions::Sessions;
 use store::{NewNode, Reported, Store};
+use swimlet_scenario::Span;
+pub(crate) use workloads::Pod;
 use workloads::Workloads;
 
 /// The period of the node lifecycle controller.
-const MONITOR_PERIOD: Duration = Duration::from_secs(5);
+pub(crate) const MONITOR_PERIOD: Duration = Duration::from_secs(5);
 
 /// The stored objects, the connected aggregators, and the faults of the server.
 #[derive(Default)]
 pub(crate) struct ApiServer {
     store: Store,
     pods: AgentPods,
-    pub(crate) workloads: Workloads,
+    workloads: Workloads,
     sessions: Sessions,
     down: FaultCount,
     /// Faults that put the pause annotation on the election's Lease.
@@ -127,18 +127,6 @@ impl ApiServer {
     pub(crate) fn renew_lease(&mut self, env: &Env, node: NodeId) {
         let now = env.now();
         self.store.renew(node, now, env.hosts.wall_clock(node, now));
-        self.restore_pods(node);
-    }
-
-    /// A kubelet that reaches the server restores its pods, once it has reverted its Node's Unknown.
-    fn restore_pods(&mut self, node: NodeId) {
-        if self
-            .store
-            .ready(node)
-            .is_some_and(|ready| ready.status != ReadyStatus::Unknown)
-        {
-            self.workloads.restore_all(node);
-        }
     }
 
     /// Resets a heartbeat request, as part of the status report that follows.
@@ -157,7 +145,6 @@ impl ApiServer {
             self.store
                 .report(node, now, address, clock_us, shutting_down)
         {
-            self.restore_pods(node);
             if let Some(ours) = reverted {
                 env.record(What::TakenBack { node, ours });
             }
@@ -199,7 +186,7 @@ impl ApiServer {
             let was_ready = !self.store.announces_shutdown(node);
             if !self.is_down() && self.store.mark_if_expired(node, env.now(), grace) {
                 if was_ready {
-                    self.workloads.mark_all(node);
+                    self.write_pods(env.now(), node, PodWrite::InTreeMark);
                 }
                 env.record(What::InTree { node });
                 self.publish_node(env, node);
@@ -222,7 +209,6 @@ impl ApiServer {
     pub(crate) fn report_pod(&mut self, env: &mut Env, node: NodeId, status: PodStatus) {
         if let Some(is_echo) = self.pods.observe(env.now(), node, status) {
             env.recorder.count().heartbeat_echoes += u64::from(is_echo);
-            self.restore_pods(node);
             self.publish_pod(env, node);
         }
     }
@@ -232,7 +218,11 @@ impl ApiServer {
             Some(_) => NodeRoute::Requested,
             None => NodeRoute::Idle,
         };
-        Routes::new(!self.pods.is_stopped(node), through_node)
+        Routes {
+            agent_runs: !self.pods.is_stopped(node),
+            node: through_node,
+            kubelet_minor: None,
+        }
     }
 
     fn publish_node(&mut self, env: &mut Env, node: NodeId) {
@@ -335,17 +325,17 @@ impl ApiServer {
         &mut self,
         env: &mut Env,
         member: MemberId,
-        action: Action,
+        action: ElectionAction,
         version: u64,
     ) -> Reply {
-        if action == Action::Read {
+        if action == ElectionAction::Read {
             env.recorder.count().api_reads += 1;
         } else {
             env.recorder.count().api_elections += 1;
         }
         let (seen, version) = match self.sessions.candidate(member) {
             Some(name) => self.store.elect(name, Timing::DEFAULT, action, version),
-            None => (Seen::Failed { after: None }, version),
+            None => (LeaseSeen::Failed { after: None }, version),
         };
         Reply::Elect {
             seen,

@@ -15,13 +15,12 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 use swimlet_protocol::Moment;
 
-use crate::fault::Port;
 use crate::host::BACKLOG_MAX;
 use crate::net::{Delivery, Net};
 use crate::queue::Queue;
 use crate::record::NodeId;
-use crate::topology::Network;
-pub use wire::{Wire, WireError};
+use swimlet_scenario::{Network, Port};
+pub use wire::Wire;
 
 /// A foca identity: the node's index, and how often the member rejoined after it was declared down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

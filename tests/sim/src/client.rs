@@ -1,37 +1,35 @@
 //! An aggregator's Kubernetes client: its watch, its candidacy, its Lease reads and its writes.
 //!
 //! The election, the Lease observer, the writer, the pod marker and all limits are those of
-//! `swimlet-cluster`. Only the calls around them are modelled.
+//! `swimlet-client`. Only the calls around them are modelled.
 
 mod attempt;
 mod calls;
 mod connections;
 mod election;
-mod node_requests;
 mod pods;
 mod restores;
 mod watch;
+mod writes;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use swimlet_cluster::connection::fault::Fault;
-use swimlet_cluster::election::state::Action;
-use swimlet_cluster::watches::leases::{LEASE_READS_MAX, READS_AT_ONCE};
-use swimlet_cluster::watches::regime::{self, Detection, Look, Observer};
-use swimlet_cluster::writes::writer::machine::End;
-use swimlet_cluster::writes::writer::schedule::{Begun, Ended, LOOK_EVERY, Schedule, Submission};
-use swimlet_protocol::{Moment, NodeName};
-use swimlet_roles::aggregator::Output;
-use swimlet_verdict::{
-    ApiHealth, Decision, Input, Judge, LeaseRead, Mode, NodeRef, RegimeSeen, Routes, WatchHealth,
-    WriteOutcome,
+use swimlet_client::{
+    Detection, ElectionAction, Fault, LEASE_READS_MAX, LOOK_EVERY, Look, Observer, READS_AT_ONCE,
+    RegimeAction, Schedule, may_request,
 };
+use swimlet_judge::{
+    ApiHealth, Decision, Input, LeaseRead, Mode, NodeRef, RegimeSeen, WatchHealth, WriteOutcome,
+};
+use swimlet_protocol::{Moment, NodeName};
+use swimlet_roles::AggregatorOutput;
 
 use crate::api::ApiServer;
 use crate::env::Env;
 use crate::event::{ClientEvent, Operation, ProcessEvent, Reply, WatchEvent};
+use crate::process::config;
 use crate::record::{MemberId, What};
 use crate::scheduler::LocalClock;
 use attempt::Attempt;
@@ -57,17 +55,12 @@ pub(crate) struct KubeClient {
     /// Finds out how often kubelets send heartbeats.
     observer: Observer,
     observer_due: Moment,
-    /// When the observer next learns which agents answer.
-    agents_due: Moment,
     lease_reads: VecDeque<NodeRef>,
     lease_reads_in_flight: usize,
     writes: Schedule,
     pods: PodMarker,
     /// The mode of each node's latest decision, which is the one that `writes` keeps.
     modes: BTreeMap<NodeName, Mode>,
-    routes: BTreeMap<NodeName, Routes>,
-    node_requests_in_flight: usize,
-    failed_node_requests: Vec<NodeRef>,
 }
 
 /// The values last reported to the judge.
@@ -79,6 +72,8 @@ struct Reported {
     watch: Option<WatchHealth>,
     regime: RegimeSeen,
     leases_suffice: Option<bool>,
+    grace: Option<Duration>,
+    has_backlog: Option<bool>,
 }
 
 /// What a call in flight is for.
@@ -145,15 +140,11 @@ impl KubeClient {
             reported: Reported::default(),
             observer: Observer::default(),
             observer_due: now,
-            agents_due: now,
             lease_reads: VecDeque::new(),
             lease_reads_in_flight: 0,
             writes: Schedule::new(now, Arc::default(), seed),
             pods: PodMarker::new(now, seed),
             modes: BTreeMap::new(),
-            routes: BTreeMap::new(),
-            node_requests_in_flight: 0,
-            failed_node_requests: Vec::new(),
         }
     }
 
@@ -164,7 +155,12 @@ impl KubeClient {
     /// Gives up the election's Lease on a graceful stop, if the server is reachable.
     pub(crate) fn release(&self, env: &mut Env, api: &mut ApiServer) {
         if self.is_connected(env, api) && self.elector.leads(self.now(env)) {
-            api.elect(env, self.me, Action::Release, self.elector.version());
+            api.elect(
+                env,
+                self.me,
+                ElectionAction::Release,
+                self.elector.version(),
+            );
         }
     }
 
@@ -197,51 +193,59 @@ impl KubeClient {
         &mut self,
         env: &mut Env,
         api: &ApiServer,
-        judge: &Judge,
-        it: Output,
+        it: AggregatorOutput,
     ) -> Work {
         let (member, now) = (self.me, self.now(env));
         let task = match it {
-            Output::Decide(decision) => Some(self.queue_write(env, judge, *decision)),
-            Output::ReadLease(node) => Some(self.queue_lease_read(node)),
-            Output::RequestHeartbeat(request) if self.elector.may_act(now) => {
+            AggregatorOutput::Decide(decision) => Some(self.queue_write(env, *decision)),
+            AggregatorOutput::Pods(node, order) => {
+                self.update_pods(env, |marks, now| marks.set_order(now, &node, order));
+                None
+            }
+            AggregatorOutput::OpenCases(nodes) => {
+                self.update_pods(env, |marks, now| marks.set_open_cases(now, nodes));
+                None
+            }
+            AggregatorOutput::ReadLease(node) => Some(self.queue_lease_read(node)),
+            AggregatorOutput::RequestHeartbeat(request) if self.elector.may_act(now) => {
                 let call = Call::Heartbeat(request.node.clone());
                 self.call(env, api, call, Operation::Heartbeat(request));
                 None
             }
-            Output::RequestHeartbeat(request) => {
+            AggregatorOutput::RequestHeartbeat(request) => {
                 Some(Task::Notify(Input::RequestFailed(request.node)))
             }
-            Output::StepDown(reason) => {
+            AggregatorOutput::RequestThroughNode(node) => {
+                let read = Operation::GetNode(node.clone());
+                self.call(env, api, Call::NodeHeartbeat(node), read);
+                None
+            }
+            AggregatorOutput::LeaveApiServer(_) => return self.leave_api_server(env),
+            AggregatorOutput::Answering(nodes) => {
+                self.observer
+                    .set_answering_agents(|node| nodes.contains(node));
+                None
+            }
+            AggregatorOutput::StepDown(reason) => {
                 env.record(What::StepsDown { member, reason });
                 self.elector.election().step_down(now);
                 Some(Task::PollAt(now))
             }
-            Output::Stand(stands) => {
+            AggregatorOutput::Stand(stands) => {
                 self.elector.election().stand(now, stands);
                 None
             }
-            Output::Suspects(aggregators) => {
+            AggregatorOutput::Suspects(aggregators) => {
                 self.elector.election().suspect(now, aggregators);
                 Some(Task::PollAt(now))
             }
-            Output::Notice(notice) => {
+            AggregatorOutput::Notice(notice) => {
                 env.record(What::Noticed { by: member, notice });
                 None
             }
-            Output::Round { .. } | Output::Member(_) => None,
+            AggregatorOutput::Round { .. } | AggregatorOutput::Member(_) => None,
         };
         Work(task.into_iter().collect())
-    }
-
-    /// Passes on which agents answer, as often as an aggregator does.
-    pub(crate) fn report_agents(&mut self, env: &Env, judge: &Judge) {
-        let now = self.now(env);
-        if now >= self.agents_due {
-            self.agents_due = now + Duration::from_secs(5);
-            self.observer
-                .set_answering_agents(|node| judge.is_answering(node));
-        }
     }
 
     /// Does `work` up to the next input for the judge. Returns `None` when it is finished.
@@ -253,7 +257,12 @@ impl KubeClient {
     ) -> Option<Input> {
         loop {
             let now = self.now(env);
-            let tasks = match work.0.pop_front()? {
+            let Some(task) = work.0.pop_front() else {
+                let has_backlog = self.has_request_backlog();
+                let is_new = self.reported.has_backlog.replace(has_backlog) != Some(has_backlog);
+                return is_new.then_some(Input::RequestBacklog(has_backlog));
+            };
+            let tasks = match task {
                 Task::Notify(input) => {
                     match &input {
                         Input::Leadership(leads) => {
@@ -342,7 +351,17 @@ impl KubeClient {
             (Call::Heartbeat(_), Some(Reply::Heartbeat { accepted: true })) => {}
             (Call::Heartbeat(node), _) => tasks.push(Task::Notify(Input::RequestFailed(node))),
             (Call::NodeHeartbeat(node), reply) => {
-                tasks.extend(self.continue_node_request(now, node, reply));
+                tasks.push(match reply {
+                    Some(Reply::Node(Some((seen, version))))
+                        if may_request(&seen, &node) && self.elector.may_act(now) =>
+                    {
+                        Task::PatchNode(node, version)
+                    }
+                    reply => Task::Notify(Input::NodeRequestEnded {
+                        node,
+                        is_stored: matches!(reply, Some(Reply::Heartbeat { accepted: true })),
+                    }),
+                });
             }
             (Call::ReadLease(node), reply) => {
                 self.lease_reads_in_flight -= 1;
@@ -451,11 +470,16 @@ impl KubeClient {
         let mut inputs = Vec::new();
         match event {
             WatchEvent::Node(id, seen, routes) => {
-                self.routes.insert(seen.node.name.clone(), routes);
+                let (node, policy) = (seen.node.clone(), config::policy(env, &seen.node));
                 self.observer.see(now, &seen, false);
                 inputs.extend(self.watch.insert(id, &seen.node).map(Input::NodeGone));
                 let control_plane = env.is_control_plane(id).then(|| seen.node.clone());
                 inputs.push(Input::Node(*seen));
+                inputs.push(Input::Routes {
+                    node: node.name.clone(),
+                    routes,
+                });
+                inputs.push(Input::Policy { node, policy });
                 inputs.extend(control_plane.map(Input::ControlPlaneNode));
             }
             WatchEvent::NodeDeleted(id, node) => {
@@ -465,8 +489,11 @@ impl KubeClient {
             }
             WatchEvent::Pod(id, pod, routes) => {
                 let node = env.hosts.name(id).clone();
-                self.routes.insert(node.clone(), routes);
-                inputs.push(Input::AgentPod { node, pod });
+                inputs.push(Input::AgentPod {
+                    node: node.clone(),
+                    pod,
+                });
+                inputs.push(Input::Routes { node, routes });
             }
         }
         let tasks = inputs.into_iter().map(Task::Notify);
@@ -487,16 +514,19 @@ impl KubeClient {
             self.observer.declare_external();
         }
         match self.observer.poll(now) {
-            regime::Action::Look(node) => {
+            RegimeAction::Look(node) => {
                 let call = Call::SampleLease(node.clone());
                 self.call(env, api, call, Operation::SampleLease(node));
             }
-            regime::Action::Sleep(until) => {
+            RegimeAction::Sleep(until) => {
                 self.observer_due = until;
                 let report = self.observer.report(now);
                 let (seen, suffice) = (report.seen(), self.observer.leases_suffice(now, &report));
                 let reported = &mut self.reported;
+                let grace = (!grace.is_zero()).then_some(grace);
                 let inputs = [
+                    (std::mem::replace(&mut reported.grace, grace) != grace)
+                        .then_some(Input::InTreeGrace(grace)),
                     (std::mem::replace(&mut reported.regime, seen) != seen)
                         .then_some(Input::Regime(seen)),
                     (reported.leases_suffice.replace(suffice) != Some(suffice))
@@ -525,87 +555,5 @@ impl KubeClient {
             let call = Call::ReadLease(node.clone());
             self.call(env, api, call, Operation::GetLease(node));
         }
-    }
-}
-
-// Writes.
-impl KubeClient {
-    fn queue_write(&mut self, env: &mut Env, judge: &Judge, decision: Decision) -> Task {
-        if let Some(node) = env.hosts.named(&decision.node.name) {
-            env.recorder.trace().text(decision.verdict.as_str());
-            env.record(What::Decided {
-                by: self.me,
-                node,
-                decision: Box::new(decision.clone()),
-            });
-        }
-        let policy = judge.policy(&decision.node);
-        let mode = policy.map_or(Mode::Enforce, |policy| policy.mode);
-        self.modes.insert(decision.node.name.clone(), mode);
-        let now = self.now(env);
-        self.pods
-            .marks
-            .verdict_reached(now, &decision.node, decision.verdict);
-        match self.writes.submit(now, Submission::of(judge, decision)) {
-            Ok(()) => Task::StartWrites,
-            Err(refused) => Task::ReportWrite(refused, WriteOutcome::Failed),
-        }
-    }
-
-    fn start_writes(&mut self, now: Moment) -> Vec<Task> {
-        let may_act = self.elector.may_act(now);
-        let due = self.writes.due(now, may_act);
-        let start = |begun: Begun| {
-            let mode = self.modes[&begun.decision.node.name];
-            Task::Continue(Attempt::start(begun, mode, may_act))
-        };
-        let report = |(decision, outcome)| Task::ReportWrite(Box::new(decision), outcome);
-        let started = due.begin.into_iter().map(start);
-        let returned = due.back.into_iter().map(report);
-        let backoff = self.writes.rests_until().map(Task::PollAt);
-        started.chain(returned).chain(backoff).collect()
-    }
-
-    fn continue_write(&mut self, env: &mut Env, api: &ApiServer, it: Box<Attempt>) -> Vec<Task> {
-        match it.next(self.clock) {
-            attempt::Next::Call(attempt, operation) => {
-                self.call(env, api, Call::Write(attempt), operation);
-            }
-            attempt::Next::Done(begun, end) => {
-                self.pass_to_pod_marker(env, api, &begun, &end);
-                let decision = begun.decision;
-                if matches!(end, End::PodsOnly(Mode::Enforce))
-                    && let Some(node) = env.hosts.named(&decision.node.name)
-                {
-                    let evidence_began = self.clock.global(decision.evidence.began);
-                    env.record(What::PodsMarked {
-                        by: self.me,
-                        node,
-                        evidence_began,
-                        // No precondition can cover a status update that follows the read.
-                        kubelet_wrote: api.store().kubelet_wrote_as_read(node, evidence_began),
-                    });
-                }
-                let ended = self.writes.ended(self.now(env), decision, end.outcome());
-                if let Ended::Tell(decision, outcome) = ended {
-                    return vec![Task::ReportWrite(decision, outcome)];
-                }
-            }
-        }
-        Vec::new()
-    }
-
-    fn report_write(&self, env: &mut Env, decision: Decision, outcome: WriteOutcome) -> Vec<Task> {
-        if !matches!(outcome, WriteOutcome::Written | WriteOutcome::PodsOnly)
-            && let Some(node) = env.hosts.named(&decision.node.name)
-        {
-            let by = self.me;
-            env.record(What::NotWritten { by, node, outcome });
-        }
-        vec![Task::Notify(Input::Written {
-            node: decision.node,
-            episode: decision.episode,
-            outcome,
-        })]
     }
 }

@@ -7,15 +7,14 @@ use swimlet_protocol::{Moment, Role};
 
 use crate::directory::Directory;
 use crate::event::{Event, ProcessEvent};
-use crate::fault::Port;
 use crate::host::Hosts;
 use crate::net::{Delivery, Net};
 use crate::record::{MemberId, NodeId, What};
 use crate::recorder::Recorder;
 use crate::scheduler::Scheduler;
 use crate::settings::Settings;
-use crate::topology::{Network, Topology};
 use crate::truth::GroundTruth;
+use swimlet_scenario::{Network, Port, Topology};
 
 const AGENT_PORT: u16 = 10_270;
 const AGGREGATOR_PORT: u16 = 10_271;

@@ -2,13 +2,11 @@
 
 use std::net::SocketAddr;
 
-use swimlet_cluster::election::state::{Action, Seen};
-use swimlet_cluster::watches::regime::Look;
-use swimlet_protocol::frame::PortAnswer;
-use swimlet_protocol::{Moment, NodeName};
-use swimlet_verdict::{
+use swimlet_client::{ElectionAction, LeaseSeen, Look};
+use swimlet_judge::{
     AgentPod, Decision, HeartbeatRequest, LeaseRead, NodeRef, NodeSeen, Routes, WriteOutcome,
 };
+use swimlet_protocol::{Moment, NodeName, PortAnswer};
 
 use crate::packet::Packet;
 use crate::record::{FaultId, MemberId, NodeId};
@@ -183,7 +181,7 @@ pub(crate) struct Request {
 #[derive(Clone, Debug)]
 pub(crate) enum Operation {
     /// A call of the leader election, with the last seen version of its Lease.
-    Elect(Action, u64),
+    Elect(ElectionAction, u64),
     Heartbeat(HeartbeatRequest),
     /// A heartbeat request through a Node, with the resourceVersion precondition.
     NodeHeartbeat(NodeRef, u64),
@@ -206,7 +204,7 @@ pub(crate) enum Operation {
 #[derive(Clone, Debug)]
 pub(crate) enum Reply {
     Elect {
-        seen: Seen,
+        seen: LeaseSeen,
         version: u64,
         paused: bool,
     },
@@ -259,6 +257,8 @@ pub(crate) enum KubeletTask {
     RenewLease,
     /// Computes the Node's status, and writes it if it changed or a report is due.
     ReportStatus,
+    /// Reverts the marks of the node's workload pods.
+    RevertPods,
     /// Checks whether the status of the agent pod is out of date.
     SyncPod,
     /// Reports the status of an agent pod.

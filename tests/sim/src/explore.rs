@@ -3,24 +3,11 @@
 
 mod external;
 mod generate;
+mod known;
 mod settings;
 mod shrink;
 
 pub use generate::generate;
+pub use known::known_limit;
 pub use settings::generate_file;
-pub use shrink::{Shrunk, shrink, shrink_file};
-
-use crate::invariants::Name;
-use crate::scenario::{Outcome, Scenario, run};
-
-/// Runs a scenario. Returns the first invariant that it violates, if any, and the full outcome.
-///
-/// # Errors
-/// If the topology is invalid, which that of a generated scenario never is.
-pub fn violated(
-    scenario: &Scenario,
-    seed: u64,
-) -> Result<(Option<Name>, Outcome), crate::TopologyError> {
-    let outcome = run(scenario, seed)?;
-    Ok((outcome.first_violation(), outcome))
-}
+pub use shrink::{shrink, shrink_file};

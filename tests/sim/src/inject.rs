@@ -11,10 +11,9 @@ use rand::{RngExt, SeedableRng};
 
 use crate::env::Env;
 use crate::event::{Event, FaultEvent, ProcessEvent};
-use crate::fault::{Fault, KubeletState, Part};
 use crate::machines::Machines;
 use crate::record::{FaultId, NodeId, What};
-use crate::units::{Ppm, Span};
+use swimlet_scenario::{Fault, KubeletState, Part, Ppm, Span};
 use targets::Targets;
 
 /// Every fault of a run.

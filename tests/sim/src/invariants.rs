@@ -3,8 +3,12 @@
 //! Each invariant is a checker over the records and the ground truth. The first three are those of
 //! `swimlet-checker`, which lists their exemptions. `Complete` names its own, and the others have none. A mark of pods alone is
 //! checked against `NotWrong`, `NotHasty`, `Fresh` and `Obedient`, like the mark of a Node. Each
-//! patch of a pod is checked against `NotWrong` and `Obedient`, and a marked Node's pods against `NotLater`.
-//! `NotWrong` also demands that a pod is restored only on a host that runs, and has not rebooted since the mark.
+//! patch of a pod is checked against `NotWrong`, `Obedient` and `Delayed`.
+//!
+//! - `NotWrong` also demands that no working kubelet's revert of a pod is undone. A pod is restored only under a
+//!   Ready Node, and only if the same agent process has run since the mark.
+//! - `NotLater` also covers the Ready pods of a Node that swimlet has marked. With default Leases, they are
+//!   marked within 55 s of their kubelet's failure, as by Kubernetes alone.
 //!
 //! | Invariant | Requirement |
 //! | --- | --- |
@@ -15,7 +19,7 @@
 //! | [`Name::Fresh`] | the evidence of every mark began after the kubelet's last status update |
 //! | [`Name::Once`] | one piece of evidence leads to one mark, by one aggregator |
 //! | [`Name::Obedient`] | a pause, a hold and observe mode stop marks; one beyond a pool's limit waits for a silent kubelet |
-//! | [`Name::Delayed`] | a Node is not marked before its delay or the wait for a database has passed, unless it is proven off |
+//! | [`Name::Delayed`] | a Node is not marked before its delay or the wait for a database has passed, unless it is proven off or has announced its shutdown; until then only replicas are marked |
 //! | [`Name::Newest`] | a member table entry does not stay rolled back to an older version |
 //! | [`Name::Healed`] | after faults end, every live member sees every other, and traffic returns to its idle rate |
 //! | [`Name::Recovered`] | after faults end, an aggregator leads and considers healthy nodes alive |
@@ -34,15 +38,12 @@ use std::time::Duration;
 
 use serde::Serialize;
 use swimlet_checker::{Bounds, Tally};
+use swimlet_judge::{Rule, Verdict};
 use swimlet_protocol::{MemberState, Moment};
-use swimlet_scenario::Setting;
-use swimlet_verdict::{Rule, Verdict};
+use swimlet_scenario::{KubeletState, Ppm, Setting, Topology};
 
-use crate::fault::KubeletState;
-use crate::record::{MemberId, NodeId, Reach, Record, Truth};
+use crate::record::{MemberId, NodeId, PodChange, Reach, Record, Truth};
 use crate::settings::Settings;
-use crate::topology::Topology;
-use crate::units::Ppm;
 
 pub(crate) use mesh::live;
 pub(crate) use rules::{COMPLETE_WITHIN, STARVED_EXTRA_TIME};
@@ -51,12 +52,6 @@ pub(crate) use rules::{COMPLETE_WITHIN, STARVED_EXTRA_TIME};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Name {
-    /// No longer produced: see [`Name::NotWrong`].
-    Answering,
-    /// No longer produced: see [`Name::NotWrong`].
-    Innocent,
-    /// No longer produced: see [`Name::NotHasty`].
-    Patience,
     /// The evidence of every mark began after the kubelet's last status update.
     Fresh,
     /// The same evidence never marks a node twice, and swimlet never overwrites its own mark.
@@ -77,15 +72,14 @@ pub enum Name {
     /// Without the node lifecycle controller, every failed node is marked in the end. An operator or a
     /// circuit breaker may prevent that, and so may requests that fail or that no kubelet answers.
     Complete,
-    /// No longer produced: see [`Name::NotWrong`].
-    Living,
     /// [`swimlet_checker::Rule::NotLater`].
     NotLater,
     /// [`swimlet_checker::Rule::NotWrong`].
     NotWrong,
     /// [`swimlet_checker::Rule::NotHasty`].
     NotHasty,
-    /// No Node is marked before its failure is as old as its delay, unless it is proven off.
+    /// No Node is marked before its failure is as old as its delay, unless it is proven off or has
+    /// announced its shutdown. Only replicas are marked before their Node.
     Delayed,
 }
 
@@ -157,14 +151,6 @@ pub trait Facts {
     fn has_stopped_agent_pod(&self, _node: NodeId) -> bool {
         false
     }
-    /// No longer used.
-    fn watch_broken_at(&self, _node: NodeId) -> Option<Moment> {
-        None
-    }
-    /// No longer used.
-    fn requests_postponed(&self) -> u64 {
-        0
-    }
     /// Returns the node's current state that its [`Truth`] does not cover.
     fn node(&self, _node: NodeId) -> NodeFacts {
         NodeFacts::default()
@@ -205,12 +191,8 @@ pub trait Facts {
     fn announces_shutdown(&self, _node: NodeId) -> bool {
         false
     }
-    /// Returns the time and the node of each pod that an aggregator has marked, in order.
-    fn pod_patches(&self) -> &[(Moment, NodeId)] {
-        &[]
-    }
-    /// Returns the time and the node of each pod that an aggregator has restored, in order.
-    fn pod_restores(&self) -> &[(Moment, NodeId)] {
+    /// Returns every change of a workload pod's readiness, in order.
+    fn pod_changes(&self) -> &[PodChange] {
         &[]
     }
     /// Returns whether the Node has swimlet's mark, and still has a Ready pod.
@@ -230,32 +212,24 @@ pub trait Facts {
 
 /// A member counts as healthy after this long without a fault. Benchmarks count a mark of a healthy
 /// node as a false positive.
-pub const INNOCENT_FOR: Duration = Duration::from_secs(10);
-/// No longer used.
-pub const PATIENCE: Duration = Duration::from_secs(40);
+pub(crate) const INNOCENT_FOR: Duration = Duration::from_secs(10);
 /// The time without a disturbance after which every live member must see every other. A member that
 /// was declared down is dialled again within 60 s, and anti-entropy reaches all members in another
 /// minute.
-pub const HEALED_WITHIN: Duration = Duration::from_secs(120);
+pub(crate) const HEALED_WITHIN: Duration = Duration::from_secs(120);
 /// The time without a disturbance after which an aggregator must lead and consider healthy nodes
 /// alive. A Lease takeover takes 14 s, yielding to another aggregator takes 15 s, and an agent
 /// without links is dialled within 60 s.
-pub const RECOVERED_WITHIN: Duration = Duration::from_secs(120);
+pub(crate) const RECOVERED_WITHIN: Duration = Duration::from_secs(120);
 /// How long a member table entry may stay rolled back. An aggregator's record may replace an
 /// unconfirmed one of any generation, so that a generation from a wrong clock does not last
 /// forever. The member itself corrects that with the next link or anti-entropy round, as in
 /// [`HEALED_WITHIN`].
-pub const NEWEST_WITHIN: Duration = Duration::from_secs(120);
-/// No longer used.
-pub const ANSWER_ARRIVES_WITHIN: Duration = Duration::from_secs(2);
-/// No longer used.
-pub const WRITTEN_WITHIN: Duration = Duration::from_secs(60);
-/// No longer used: see [`swimlet_checker::MARKED_WITHIN`].
-pub const MARKED_WITHIN: Duration = Duration::from_secs(50);
+pub(crate) const NEWEST_WITHIN: Duration = Duration::from_secs(120);
 /// The time within which a pause takes effect; it is read at the next renewal of the leader Lease.
-pub const PAUSE_SEEN_WITHIN: Duration = Duration::from_secs(10);
+pub(crate) const PAUSE_SEEN_WITHIN: Duration = Duration::from_secs(10);
 /// The time within which a hold takes effect; it arrives through the Node watch.
-pub const HOLD_SEEN_WITHIN: Duration = Duration::from_secs(5);
+pub(crate) const HOLD_SEEN_WITHIN: Duration = Duration::from_secs(5);
 /// The time within which a setting takes effect; a write that has begun makes three calls of up to 3 s.
 const SETTING_SEEN_WITHIN: Duration = Duration::from_secs(10);
 /// The maximum number of violations recorded per run; further ones add no information.
@@ -423,9 +397,6 @@ impl Name {
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
-            Self::Answering => "answering",
-            Self::Innocent => "innocent",
-            Self::Patience => "patience",
             Self::Fresh => "fresh",
             Self::Once => "once",
             Self::Obedient => "obedient",
@@ -434,7 +405,6 @@ impl Name {
             Self::Recovered => "recovered",
             Self::Bounded => "bounded",
             Self::Complete => "complete",
-            Self::Living => "living",
             Self::NotLater => "not_later",
             Self::NotWrong => "not_wrong",
             Self::NotHasty => "not_hasty",

@@ -1,4 +1,4 @@
-//! The kubelets: Lease renewals, status reports, and echoes of heartbeat requests.
+//! The kubelets: Lease renewals, status reports, reverts of pods, and echoes of heartbeat requests.
 //!
 //! The times are those of real kubelets: an echo takes 50 ms in the median and 200 ms at most, or up
 //! to 1.2 s while the pod's container is crash-looping.
@@ -13,18 +13,20 @@ use swimlet_protocol::Moment;
 use crate::api::ApiServer;
 use crate::env::Env;
 use crate::event::{Event, KubeletJob, KubeletTask};
-use crate::fault::KubeletState;
 use crate::fault_count::FaultCount;
 use crate::host::Stalled;
-use crate::record::NodeId;
+use crate::record::{NodeId, PodWrite};
+use crate::trace::Trace;
 use crate::truth::{last_held, runs};
-use crate::units::Span;
+use swimlet_scenario::{KubeletState, Span};
 use watch::PodWatch;
 
 /// The least time from a host's boot until its API server has clients.
 const API_SERVER_START: Duration = Duration::from_secs(10);
 /// How often a kubelet computes its status.
 const STATUS_PERIOD: Duration = Duration::from_secs(10);
+/// How often a kubelet compares the statuses of its pods with those in its watch.
+const POD_PERIOD: Duration = Duration::from_secs(10);
 /// Renewals per Lease duration.
 const RENEWALS: u32 = 4;
 /// The longest pause between two attempts to renew a Lease.
@@ -245,6 +247,7 @@ impl Kubelets {
             let phase = env.net.random(lease / RENEWALS);
             self.schedule(env, node, KubeletTask::RenewLease, phase);
         }
+        self.schedule(env, node, KubeletTask::RevertPods, pod_phase(env.now()));
         self.pod_changed(env, api, node);
     }
 
@@ -274,16 +277,15 @@ impl Kubelets {
         self.schedule(env, node, KubeletTask::SyncPod, delay);
     }
 
-    pub(crate) fn handle_timer(&self, env: &mut Env, api: &ApiServer, job: KubeletJob) {
+    pub(crate) fn handle_timer(&self, env: &mut Env, api: &mut ApiServer, job: KubeletJob) {
         let KubeletJob { node, start, task } = job;
         let is_running = env.hosts.has_power(node) && self.state(node) == KubeletState::Running;
         if !is_running || self.get(node).start != start {
             return;
         }
-        if !self.works(env, node) {
-            return self.schedule(env, node, task, FROZEN_RETRY);
-        }
         let period = match task {
+            KubeletTask::RevertPods => return self.revert_pods(env, api, node),
+            _ if !self.works(env, node) => return self.schedule(env, node, task, FROZEN_RETRY),
             KubeletTask::RenewLease => env.topology().lease.duration() / RENEWALS,
             KubeletTask::ReportStatus => {
                 (env.settings.status_loop(node, env.now())).unwrap_or(STATUS_PERIOD)
@@ -303,6 +305,21 @@ impl Kubelets {
         // A stalled host always sends, because the status may change before the request arrives.
         if renews || env.hosts.is_stalled(node) || self.needs_report(env, api, node) {
             Self::send(env, api, job);
+        }
+    }
+
+    /// Runs the loop of the kubelet's status manager. It is independent of the Node's loop, so either can
+    /// revert first. Like the pod marker's calls, its writes take no time and use no random number.
+    fn revert_pods(&self, env: &mut Env, api: &mut ApiServer, node: NodeId) {
+        let (kubelet, now) = (self.get(node), env.now());
+        let period = env.settings.pod_loop(node, now).unwrap_or(POD_PERIOD);
+        self.schedule(env, node, KubeletTask::RevertPods, period);
+        let can_write = api.is_reachable(env, node)
+            && !env.hosts.is_stalled(node)
+            && !env.settings.is_throttled(node, now);
+        let sees_marks = self.works(env, node) && kubelet.watch.is_live(now);
+        if can_write && sees_marks && !kubelet.shutting_down {
+            api.write_pods(now, node, PodWrite::Revert);
         }
     }
 
@@ -363,7 +380,7 @@ impl Kubelets {
             KubeletTask::ReportStatus if self.needs_report(env, api, node) => {
                 return self.report_status(env, api, node);
             }
-            KubeletTask::ReportStatus | KubeletTask::SyncPod => {}
+            KubeletTask::ReportStatus | KubeletTask::RevertPods | KubeletTask::SyncPod => {}
         }
         false
     }
@@ -386,4 +403,10 @@ impl Kubelets {
         api.report_status(env, node, kubelet.shutting_down);
         registers
     }
+}
+
+/// The time from a kubelet's start to the first run of its pod loop, scattered over the period.
+fn pod_phase(started: Moment) -> Duration {
+    let scattered = Trace::new(started.as_micros()).value();
+    POD_PERIOD * (scattered % 1_000) as u32 / 1_000
 }

@@ -1,7 +1,7 @@
 //! A deterministic discrete-event simulator of a whole cluster.
 //!
-//! It runs the production code: the members of `swimlet-mesh`, the judges of `swimlet-verdict`, the
-//! roles around them, and the election and the write queue of `swimlet-cluster`. It models their
+//! It runs the production code: the members of `swimlet-mesh`, the judges of `swimlet-judge`, the
+//! roles around them, and the election and the write queue of `swimlet-client`. It models their
 //! environment: hosts, the network with QUIC and TCP, kubelets, and the API server.
 //!
 //! The seed determines a run. Only integers affect it, and no order comes from a hash map, so
@@ -23,39 +23,58 @@
 //! [`world`] lists the private parts of the engine and the state that each owns.
 
 mod api;
-pub mod baseline;
+mod baseline;
 mod client;
 mod directory;
 mod env;
 mod event;
-pub mod explore;
+mod explore;
 mod fault_count;
 mod host;
 mod inject;
-pub mod invariants;
+mod invariants;
 mod kubelet;
 mod link;
 mod machines;
-pub mod measure;
+mod measure;
 mod net;
 mod packet;
 mod port;
 mod process;
 mod queue;
-pub mod record;
+mod record;
 mod recorder;
-pub mod scenario;
+mod scenario;
 mod scheduler;
 mod settings;
 mod trace;
 mod truth;
-pub mod world;
+mod world;
 
-pub use fault::{Block, Fault, KubeletState, Part, Port, Return, Target};
+pub use baseline::{Baseline, Id, Wire};
+pub use explore::{generate, generate_file, known_limit, shrink, shrink_file};
+pub use invariants::{Facts, Invariants, Name, NodeFacts, VIOLATIONS_MAX};
+pub use measure::plan::{
+    FALSE_DOWNS_AT_HEALTHY_MAX_PPM, FALSE_DOWNS_MAX_PPM, LARGEST, STEADY_BYTES_PER_S_MAX,
+    detection_max_ms, detection_sizes, threads,
+};
+pub use measure::{
+    Cell, CellCounts, Detection, FocaDetection, GridTotals, Joined, Load, Rolled, STEPS, Steady,
+    Times, Weathered, Weathers, ZoneLost, cells as grid_cells, detection, each as in_parallel,
+    foca_detection, grid_cell, join as measure_join, rolling as measure_rollout,
+    steady as measure_steady, totals as grid_totals, weather as measure_weather,
+    zone_loss as measure_zone_loss,
+};
+pub use process::within_quota;
 pub use record::{
     Counters, FaultId, Frames, MemberId, MemberView, NodeId, Reach, Record, Traffic, Truth, What,
 };
-pub use swimlet_scenario::{fault, topology, units};
-pub use topology::{Guard, Latency, Network, Profile, Start, Topology, TopologyError};
-pub use units::{Ppm, Span, UnitError};
+pub use record::{PodChange, PodWrite};
+pub use scenario::{
+    Event as FaultEvent, Expect, Feature, Of, Outcome, Scenario, ScenarioFile,
+    parse as parse_scenario, run, run_file, run_with,
+};
+pub use swimlet_scenario::{Block, Fault, KubeletState, Part, Port, Return, Target};
+pub use swimlet_scenario::{Guard, Latency, Network, Profile, Start, Topology, TopologyError};
+pub use swimlet_scenario::{Ppm, Span, UnitError};
 pub use world::World;

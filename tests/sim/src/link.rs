@@ -11,9 +11,7 @@ mod streams;
 
 use std::net::SocketAddr;
 
-use swimlet_protocol::Frame;
-use swimlet_protocol::codec::encoded_len;
-use swimlet_protocol::stream::{SyncPart, SyncRequest};
+use swimlet_protocol::{Frame, SyncPart, SyncRequest, encoded_len};
 
 use crate::env::Env;
 use crate::packet::Packet;

@@ -8,7 +8,6 @@ use swimlet_protocol::Role;
 use crate::api::ApiServer;
 use crate::env::Env;
 use crate::event::{Event, Pid, ProcessEvent};
-use crate::fault::{Part, Port, Return};
 use crate::host::{Stalled, numbered_name};
 use crate::kubelet::Kubelets;
 use crate::link::{Links, path};
@@ -16,6 +15,7 @@ use crate::packet::Packet;
 use crate::port;
 use crate::process::{Io, Process, Processes};
 use crate::record::{MemberId, NodeId, Truth, What};
+use swimlet_scenario::{Part, Port, Return};
 
 /// A booted machine's kubelet starts after this time, plus up to as much again.
 const KUBELET_BOOT: Duration = Duration::from_secs(1);

@@ -7,7 +7,7 @@ mod detection;
 mod grid;
 mod jobs;
 mod load;
-pub mod plan;
+pub(crate) mod plan;
 
 use rand::SeedableRng;
 use rand::rngs::Xoshiro256PlusPlus;
@@ -16,10 +16,10 @@ use serde::Serialize;
 use swimlet_protocol::Moment;
 
 use crate::invariants::INNOCENT_FOR;
-use crate::record::{NodeId, Record, What};
-use crate::topology::TopologyError;
+use crate::record::{NodeId, Record};
 use crate::truth::held_throughout;
 use crate::world::World;
+use swimlet_scenario::TopologyError;
 
 pub use cluster::{
     Joined, Rolled, Steady, Weathered, Weathers, ZoneLost, join, rolling, steady, weather,
@@ -83,9 +83,8 @@ fn is_false_positive(world: &World, node: NodeId, at: Moment) -> bool {
 }
 
 fn count_false_positives(world: &World, records: &[Record]) -> u64 {
-    let is_false_mark = |record: &&Record| match record.what {
-        What::Written { node, .. } => is_false_positive(world, node, record.at),
-        _ => false,
+    let is_false_mark = |record: &&Record| {
+        (record.what.marked_node()).is_some_and(|node| is_false_positive(world, node, record.at))
     };
     records.iter().filter(is_false_mark).count() as u64
 }

@@ -5,10 +5,8 @@ use std::time::Duration;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
-use crate::fault::{Block, Port};
 use crate::record::{FaultId, NodeId, Reach};
-use crate::topology::{Latency, Network};
-use crate::units::Ppm;
+use swimlet_scenario::{Block, Latency, Network, Port, Ppm};
 
 /// The maximum extra delay of a reordered or duplicated packet.
 const REORDER_DELAY_MAX: Duration = Duration::from_millis(20);

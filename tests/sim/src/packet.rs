@@ -2,8 +2,7 @@
 
 use std::net::SocketAddr;
 
-use swimlet_protocol::Frame;
-use swimlet_protocol::stream::{SyncPart, SyncRequest};
+use swimlet_protocol::{Frame, SyncPart, SyncRequest};
 
 /// Connections kept per peer: both sides may have dialled at once.
 const CONNECTIONS_MAX: usize = 2;

@@ -4,16 +4,15 @@
 
 use std::time::Duration;
 
-use swimlet_protocol::Moment;
-use swimlet_protocol::frame::PortAnswer;
+use swimlet_protocol::{Moment, PortAnswer};
 
 use crate::env::Env;
 use crate::event::{Event, PortCheck, ProcessEvent};
-use crate::fault::{KubeletState, Port};
 use crate::host::{KUBELET_PORT, Stalled};
 use crate::kubelet::Kubelets;
 use crate::net::{Delivery, RTO};
 use crate::record::NodeId;
+use swimlet_scenario::{KubeletState, Port};
 
 /// TCP's first retransmission timeout for a SYN (RFC 6298 §2).
 const SYN_TIMEOUT: Duration = Duration::from_secs(1);

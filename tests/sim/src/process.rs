@@ -3,7 +3,7 @@
 //! What arrives while a process cannot run waits in its inbox. As in the binary's driver, it is
 //! read before the timers fire, and what arrives meanwhile is read after them.
 
-mod config;
+pub(crate) mod config;
 mod costs;
 mod cpu;
 mod fencer;
@@ -11,12 +11,15 @@ mod inbox;
 mod instance;
 mod liar;
 
+pub use cpu::within_quota;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use swimlet_mesh::{Commons, Roster};
-use swimlet_protocol::stream::{SyncMember, SyncPart};
-use swimlet_protocol::{Bounded, Generation, Incarnation, MemberRecord, MemberState, Role};
+use swimlet_protocol::{
+    Bounded, Generation, Incarnation, MemberRecord, MemberState, Role, SyncMember, SyncPart,
+};
 
 use crate::env::Env;
 use crate::event::{Event, Pid, ProcessEvent};

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use serde::Serialize;
+use swimlet_judge::{Decision, Notice, ReadyStatus, StepDownReason, Verdict, WriteOutcome};
 use swimlet_protocol::{Frame, MemberState, Moment, NodeName};
-use swimlet_verdict::{Decision, Notice, StepDownReason, Verdict, WriteOutcome};
 
-use crate::fault::{Fault, KubeletState};
+use swimlet_scenario::{Fault, KubeletState};
 
 pub use swimlet_scenario::NodeId;
 
@@ -132,7 +132,7 @@ pub enum What {
         /// When the kubelet last wrote the Node's status.
         kubelet_wrote: Option<Moment>,
     },
-    /// An aggregator began to mark a node's pods, and left its Node unchanged.
+    /// An aggregator began to mark a node's replicas, and left its Node unchanged.
     PodsMarked {
         /// The aggregator that marked the pods.
         by: MemberId,
@@ -188,6 +188,55 @@ pub enum What {
         /// The notice that was emitted.
         notice: Notice,
     },
+}
+
+impl What {
+    /// Returns the node, if this is swimlet's mark of its replicas or of its Node.
+    #[must_use]
+    pub const fn marked_node(&self) -> Option<NodeId> {
+        match self {
+            Self::Written { node, .. } | Self::PodsMarked { node, .. } => Some(*node),
+            _ => None,
+        }
+    }
+}
+
+/// A change of a workload pod's readiness.
+#[derive(Clone, Copy, Debug)]
+pub struct PodChange {
+    /// The simulated time of the change.
+    pub at: Moment,
+    /// The pod's node.
+    pub node: NodeId,
+    /// The pod's index on its node.
+    pub pod: usize,
+    /// Whether the pod may be marked before its Node.
+    pub is_replica: bool,
+    /// Who changed it, and how.
+    pub write: PodWrite,
+    /// The Node's Ready condition at that time.
+    pub node_status: ReadyStatus,
+}
+
+/// A write of a pod's Ready condition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PodWrite {
+    /// An aggregator sets it to False.
+    Mark,
+    /// An aggregator undoes its mark.
+    Restore,
+    /// The node lifecycle controller sets it to False.
+    InTreeMark,
+    /// The kubelet undoes a mark.
+    Revert,
+}
+
+impl PodWrite {
+    /// Returns whether the pod is Ready afterwards.
+    #[must_use]
+    pub const fn makes_ready(self) -> bool {
+        matches!(self, Self::Restore | Self::Revert)
+    }
 }
 
 /// The ground truth about a node, regardless of what any member believes.

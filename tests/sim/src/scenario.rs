@@ -9,9 +9,7 @@ mod outcome;
 mod run;
 mod verify;
 
-pub use outcome::{Failure, Outcome, Summary, WriteSeen};
-pub use run::{run, run_file, run_with, run_with_bounds};
-pub use swimlet_scenario::{
-    Event, Expect, Feature, NoticeKind, Of, Pool, Scenario, ScenarioError, ScenarioFile, Setting,
-    VerdictName, parse,
-};
+pub use outcome::Outcome;
+pub use run::{run, run_file, run_with};
+pub use swimlet_scenario::{Event, Expect, Feature, Of, Scenario, ScenarioFile, parse};
+pub(crate) use swimlet_scenario::{NoticeKind, Pool, Setting, VerdictName};

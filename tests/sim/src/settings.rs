@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use swimlet_protocol::{Moment, Role};
-use swimlet_scenario::{Feature, Pool, Setting};
+use swimlet_scenario::{Feature, Pool, Setting, Span};
 
 use crate::record::NodeId;
-use crate::units::Span;
 
 /// A scenario's settings. Each is identified by its index.
 #[derive(Clone, Default)]
@@ -123,6 +122,15 @@ impl Settings {
         self.features(node, at)
             .find_map(|(_, feature)| match feature {
                 Feature::StatusLoop { period } => Some(period.duration()),
+                _ => None,
+            })
+    }
+
+    /// The period of the kubelet's pod loop, unless it has the default.
+    pub(crate) fn pod_loop(&self, node: NodeId, at: Moment) -> Option<Duration> {
+        self.features(node, at)
+            .find_map(|(_, feature)| match feature {
+                Feature::PodLoop { period } => Some(period.duration()),
                 _ => None,
             })
     }

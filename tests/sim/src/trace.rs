@@ -1,7 +1,6 @@
 //! The trace hash, which fingerprints the events of a run.
 
-use swimlet_protocol::frame::Finding;
-use swimlet_protocol::{Frame, Moment};
+use swimlet_protocol::{Finding, Frame, Moment};
 
 /// FNV-1a over 64-bit words instead of bytes. An xor-shift mixes the high bits into the low ones,
 /// which multiplication alone does not.

@@ -32,7 +32,6 @@ use swimlet_protocol::Moment;
 use crate::api::ApiServer;
 use crate::env::Env;
 use crate::event::{Event, FaultEvent, ProcessEvent};
-use crate::fault::Fault;
 use crate::host::Stalled;
 use crate::inject::Injector;
 use crate::kubelet::Kubelets;
@@ -43,8 +42,7 @@ use crate::process::{Process, Processes};
 use crate::record::{FaultId, MemberId, Record};
 use crate::scenario::Setting;
 use crate::settings::Settings;
-use crate::topology::{Network, Topology, TopologyError};
-use crate::units::Span;
+use swimlet_scenario::{Fault, Network, Span, Topology, TopologyError};
 
 /// The initial time of a world's clock. It is above zero so that ages can be subtracted from it.
 const BEGIN: Moment = Moment::from_micros(1_000_000);

@@ -1,7 +1,8 @@
 //! Runs every scenario file, with one test per seed.
 //!
-//! `SWIMLET_SIM_SEEDS=20` overrides the number of seeds, and `SWIMLET_SIM_FIRST_SEED` the first, which
-//! is 1. A failing test prints the command that reproduces it.
+//! Scenarios with over 100 nodes and all seeds after the first are ignored tests, which `.ci/run` runs.
+//! `SWIMLET_SIM_SEEDS=20` runs that many seeds instead, and `SWIMLET_SIM_FIRST_SEED` sets the first, which is 1.
+//! A failing test prints the command that reproduces it.
 
 #![allow(
     clippy::expect_used,
@@ -15,8 +16,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use libtest_mimic::{Arguments, Failed, Trial};
-use swimlet_sim::Span;
-use swimlet_sim::scenario::{Expect, ScenarioFile, run_file};
+use swimlet_sim::{Expect, ScenarioFile, Span, run_file};
 
 /// As in the simulator's binary.
 #[global_allocator]
@@ -83,9 +83,9 @@ fn main() -> ExitCode {
                 let mut file = file.clone();
                 file.scenario = variant.clone();
                 let name = format!("{name}::seed_{seed}");
-                trials.push(Trial::test(name, move || {
-                    run_trial(&file, is_variant, seed)
-                }));
+                let trial = Trial::test(name, move || run_trial(&file, is_variant, seed));
+                let is_long = seed > first_seed || scenario.topology.nodes > 100;
+                trials.push(trial.with_ignored_flag(seeds.is_none() && is_long));
             }
         }
     }
@@ -169,7 +169,7 @@ fn tests_exist() -> Result<(), Failed> {
     let mut sources = String::new();
     let mut directories = vec![
         Path::new(ROOT).join("crates"),
-        Path::new(ROOT).join("tests/e2e"),
+        Path::new(ROOT).join("tests"),
     ];
     while let Some(directory) = directories.pop() {
         for entry in std::fs::read_dir(directory).unwrap() {

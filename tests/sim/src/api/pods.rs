@@ -1,7 +1,7 @@
 //! The agent pods that the API server stores.
 
+use swimlet_judge::AgentPod;
 use swimlet_protocol::Moment;
-use swimlet_verdict::AgentPod;
 
 use crate::env::Env;
 use crate::event::PodStatus;

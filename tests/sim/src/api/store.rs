@@ -4,13 +4,12 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use swimlet_cluster::election::state::{Action, Record, Seen, Timing};
-use swimlet_cluster::watches::regime::Look;
-use swimlet_protocol::{ClusterId, MemberKey, Moment, NodeName, Role, Zone};
-use swimlet_verdict::{
+use swimlet_client::{ElectionAction, LeaseRecord, LeaseSeen, Look, Timing};
+use swimlet_judge::{
     Decision, LeaseRead, Lifecycle, NodeRef, NodeSeen, NodeUid, ReadyCondition, ReadyStatus,
     WriteOutcome,
 };
+use swimlet_protocol::{ClusterId, MemberKey, Moment, NodeName, Role, Zone};
 
 use crate::fault_count::FaultCount;
 use crate::host::{KUBELET_PORT, wall_clock, zone_name};
@@ -28,7 +27,7 @@ pub(crate) struct Store {
     objects: Vec<Option<StoredNode>>,
     /// The latest resourceVersion.
     version: u64,
-    election: Option<(Record, u64)>,
+    election: Option<(LeaseRecord, u64)>,
     /// The number of updates of the leader Lease. It stands in for the Lease's timestamps.
     renewals: i64,
 }
@@ -393,17 +392,23 @@ impl Store {
         &mut self,
         me: &str,
         timing: Timing,
-        action: Action,
+        action: ElectionAction,
         base: u64,
-    ) -> (Seen, u64) {
+    ) -> (LeaseSeen, u64) {
         match (action, &self.election) {
-            (Action::Read, Some((record, version))) => (Seen::Record(record.clone()), *version),
-            (Action::Read, None) => (Seen::Absent, 0),
-            (Action::Create, Some(_)) => (Seen::Conflict, base),
-            (Action::Create, None) => self.store_election(me, timing, None, Action::Acquire),
-            (Action::Sleep(_) | Action::Stopped, _) => (Seen::Failed { after: None }, base),
-            (_, None) => (Seen::Absent, 0),
-            (_, Some((_, version))) if *version != base => (Seen::Conflict, base),
+            (ElectionAction::Read, Some((record, version))) => {
+                (LeaseSeen::Record(record.clone()), *version)
+            }
+            (ElectionAction::Read, None) => (LeaseSeen::Absent, 0),
+            (ElectionAction::Create, Some(_)) => (LeaseSeen::Conflict, base),
+            (ElectionAction::Create, None) => {
+                self.store_election(me, timing, None, ElectionAction::Acquire)
+            }
+            (ElectionAction::Sleep(_) | ElectionAction::Stopped, _) => {
+                (LeaseSeen::Failed { after: None }, base)
+            }
+            (_, None) => (LeaseSeen::Absent, 0),
+            (_, Some((_, version))) if *version != base => (LeaseSeen::Conflict, base),
             (_, Some((record, _))) => {
                 let old = record.clone();
                 self.store_election(me, timing, Some(old), action)
@@ -415,14 +420,14 @@ impl Store {
         &mut self,
         me: &str,
         timing: Timing,
-        old: Option<Record>,
-        action: Action,
-    ) -> (Seen, u64) {
+        old: Option<LeaseRecord>,
+        action: ElectionAction,
+    ) -> (LeaseSeen, u64) {
         self.renewals += 1;
         let now = Some(self.renewals);
         let transitions = old.as_ref().map_or(0, |old| old.transitions);
-        let released = action == Action::Release;
-        let record = Record {
+        let released = action == ElectionAction::Release;
+        let record = LeaseRecord {
             holder: if released {
                 String::new()
             } else {
@@ -435,14 +440,14 @@ impl Store {
             },
             renewed: now,
             acquired: match (&old, action) {
-                (Some(old), Action::Renew) => old.acquired,
+                (Some(old), ElectionAction::Renew) => old.acquired,
                 _ => now,
             },
-            transitions: transitions + i32::from(action == Action::Acquire),
+            transitions: transitions + i32::from(action == ElectionAction::Acquire),
         };
         let version = self.next_version();
         self.election = Some((record.clone(), version));
-        (Seen::Record(record), version)
+        (LeaseSeen::Record(record), version)
     }
 }
 

@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use swimlet_checker::Bounds;
-use swimlet_sim::explore::{generate_file, shrink_file};
-use swimlet_sim::invariants::Name;
-use swimlet_sim::scenario::{Outcome, Scenario, ScenarioFile, run_file};
+use swimlet_sim::{
+    Name, Outcome, Scenario, ScenarioFile, generate_file, known_limit, run_file, shrink_file,
+};
 
 use super::output::{print_line, print_progress};
 use super::{CliError, Status, args};
@@ -27,7 +27,10 @@ pub(super) fn explore(args: &args::Explore) -> Result<Status, CliError> {
         let (outcome, bounds) = run_file(&file, seed, |_| {}).map_err(input_error)?;
         tally.add(&file.scenario, &outcome);
         tally.bounds.add(&bounds);
-        if let Some(name) = outcome.first_violation() {
+        if let Some(limit) = known_limit(&file, seed, &outcome) {
+            tally.known.push(json!({ "seed": seed, "limit": limit }));
+            print_line(&format!("# seed {seed} shows a known limit: {limit}"))?;
+        } else if let Some(name) = outcome.first_violation() {
             tally
                 .violations
                 .push(json!({ "seed": seed, "invariant": name }));
@@ -79,6 +82,8 @@ struct Tally {
     rules: swimlet_checker::Tally,
     bounds: Bounds,
     violations: Vec<Value>,
+    /// Violations that a stated limit explains. They do not fail the run.
+    known: Vec<Value>,
 }
 
 impl Tally {
@@ -93,7 +98,7 @@ impl Tally {
     fn summary(&self, started: Instant) -> String {
         format!(
             "{} schedules with {} faults and {} marks, {:.1} simulated hours, in {} s ({:.0} s of \
-             CPU time): {} violated an invariant\n{}\n{}",
+             CPU time): {} violated an invariant, and {} more showed a known limit\n{}\n{}",
             self.schedules,
             self.faults,
             self.marks,
@@ -101,6 +106,7 @@ impl Tally {
             now().duration_since(started).as_secs(),
             swimlet_report::cpu_s(),
             self.violations.len(),
+            self.known.len(),
             self.rules,
             self.bounds
         )
@@ -118,6 +124,7 @@ impl Tally {
             "rules": self.rules,
             "bounds": self.bounds,
             "violations": self.violations,
+            "known_limits": self.known,
         })
     }
 }

@@ -1,9 +1,9 @@
 //! The limits that benchmark results must meet, so that a regression fails `measure`.
 
 use swimlet_report::Limit;
-use swimlet_sim::Profile;
-use swimlet_sim::measure::{
-    Detection, GridTotals, Joined, Load, Rolled, Steady, Times, Weathered, ZoneLost, plan,
+use swimlet_sim::{
+    Detection, FALSE_DOWNS_AT_HEALTHY_MAX_PPM, FALSE_DOWNS_MAX_PPM, GridTotals, Joined, Load,
+    Profile, Rolled, STEADY_BYTES_PER_S_MAX, Steady, Times, Weathered, ZoneLost, detection_max_ms,
 };
 
 /// The largest allowed difference between the median detection times of different cluster sizes.
@@ -20,7 +20,7 @@ pub(super) fn detection(nodes: u32, profile: Profile, runs: &[Detection]) -> Vec
         Limit::at_most(what("crashes never marked"), 0, never),
         Limit::at_most(what("false positives"), 0, false_writes),
     ];
-    if let Some([p50, p99]) = plan::detection_max_ms(nodes, profile) {
+    if let Some([p50, p99]) = detection_max_ms(nodes, profile) {
         let times = Times::of_all(runs);
         limits.push(Limit::at_most(what("median in ms"), p50, times.p50_ms));
         limits.push(Limit::at_most(what("p99 in ms"), p99, times.p99_ms));
@@ -41,12 +41,12 @@ pub(super) fn grid(totals: &GridTotals) -> Vec<Limit> {
         Limit::at_most("false positives", 0, totals.ours.false_writes),
         Limit::at_most(
             "false Down events at healthy members, in millionths of foca's",
-            plan::FALSE_DOWNS_AT_HEALTHY_MAX_PPM,
+            FALSE_DOWNS_AT_HEALTHY_MAX_PPM,
             totals.at_healthy_ppm,
         ),
         Limit::at_most(
             "all false Down events, in millionths of foca's",
-            plan::FALSE_DOWNS_MAX_PPM,
+            FALSE_DOWNS_MAX_PPM,
             totals.all_ppm,
         ),
     ]
@@ -108,7 +108,7 @@ pub(super) fn steady(run: &Steady) -> Vec<Limit> {
         ),
         Limit::at_most(
             "bytes sent per member and second",
-            plan::STEADY_BYTES_PER_S_MAX,
+            STEADY_BYTES_PER_S_MAX,
             run.bytes_per_member_s,
         ),
         Limit::at_most(

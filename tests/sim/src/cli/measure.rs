@@ -7,11 +7,11 @@ use std::time::Instant;
 use serde::Serialize;
 use serde_json::{Value, json};
 use swimlet_report::{Limit, Run, cargo_command};
-use swimlet_sim::measure::plan::{LARGEST, detection_sizes, threads};
-use swimlet_sim::measure::{
-    self, CellCounts, Detection, FocaDetection, Times, Weathers, cells, totals,
+use swimlet_sim::{
+    CellCounts, Detection, FocaDetection, LARGEST, Profile, Times, TopologyError, Weathers,
+    detection_sizes, foca_detection, grid_cell, grid_cells, grid_totals, in_parallel, measure_join,
+    measure_rollout, measure_steady, measure_weather, measure_zone_loss, threads,
 };
-use swimlet_sim::{Profile, TopologyError};
 
 use super::args::Benchmark;
 use super::output::print_progress;
@@ -47,7 +47,7 @@ pub(super) fn measure(args: &args::Measure) -> Result<Status, CliError> {
     })
 }
 
-/// Calls [`measure::each`] and prints its progress.
+/// Calls [`swimlet_sim::in_parallel`] and prints its progress.
 fn each<J: Copy + Sync, R: Send>(
     what: &str,
     jobs: &[J],
@@ -59,7 +59,7 @@ fn each<J: Copy + Sync, R: Send>(
             print_progress(&format!("{what}: {done} of {}", jobs.len()));
         }
     };
-    measure::each(jobs, threads_max, report_progress, run).map_err(input_error)
+    in_parallel(jobs, threads_max, report_progress, run).map_err(input_error)
 }
 
 fn detection(args: &args::Measure) -> Measured {
@@ -71,7 +71,7 @@ fn detection(args: &args::Measure) -> Measured {
             let seeds: Vec<u64> = (args.seed..args.seed + seeds).collect();
             let what = format!("{nodes} nodes, {profile:?}");
             let worlds = each(&what, &seeds, threads(nodes), |seed| {
-                measure::detection(nodes, profile, crashes, seed, || {})
+                swimlet_sim::detection(nodes, profile, crashes, seed, || {})
             })?;
             medians.push(Times::of_all(&worlds).p50_ms);
             limits.extend(limits::detection(nodes, profile, &worlds));
@@ -84,7 +84,7 @@ fn detection(args: &args::Measure) -> Measured {
         let size = NonZeroU32::new(nodes).unwrap_or(NonZeroU32::MIN);
         let what = format!("{nodes} nodes, foca");
         let clusters = each(&what, &seeds, threads(nodes), |seed| {
-            Ok(measure::foca_detection(size, crashes, seed, || {}))
+            Ok(foca_detection(size, crashes, seed, || {}))
         })?;
         results.push(foca_report_entry(nodes, &clusters));
     }
@@ -98,7 +98,8 @@ fn detection_large(args: &args::Measure) -> Measured {
     // The small cluster is the reference for the spread of the medians.
     for nodes in [100, nodes] {
         let worlds = [
-            measure::detection(nodes, profile, crashes, args.seed, || {}).map_err(input_error)?,
+            swimlet_sim::detection(nodes, profile, crashes, args.seed, || {})
+                .map_err(input_error)?,
         ];
         medians.push(Times::of_all(&worlds).p50_ms);
         limits.extend(limits::detection(nodes, profile, &worlds));
@@ -135,18 +136,17 @@ fn foca_report_entry(nodes: u32, clusters: &[FocaDetection]) -> Value {
 }
 
 fn grid(args: &args::Measure) -> Measured {
-    let mut cells = cells(args.seed, if args.quick { 1 } else { 3 });
+    let mut cells = grid_cells(args.seed, if args.quick { 1 } else { 3 });
     if args.quick {
         cells.retain(|cell| [4, 24].contains(&cell.sick) && cell.held_ms >= 8_000);
     }
-    let counts: Vec<(CellCounts, CellCounts)> =
-        each("cells", &cells, usize::MAX, measure::grid_cell)?;
+    let counts: Vec<(CellCounts, CellCounts)> = each("cells", &cells, usize::MAX, grid_cell)?;
     let rows: Vec<Value> = cells
         .iter()
         .zip(&counts)
         .map(|(cell, (swimlet, foca))| json!({ "cell": cell, "ours": swimlet, "foca": foca }))
         .collect();
-    let totals = totals(&counts);
+    let totals = grid_totals(&counts);
     let results = json!({ "nodes": 128, "totals": totals, "cells": rows });
     Ok((results, limits::grid(&totals)))
 }
@@ -166,7 +166,7 @@ fn weather(args: &args::Measure) -> Measured {
         .flat_map(|weather| (args.seed..args.seed + seeds).map(move |seed| (weather, seed)))
         .collect();
     let runs = each("impairments", &jobs, usize::MAX, |(weather, seed)| {
-        measure::weather(weather, seed)
+        measure_weather(weather, seed)
     })?;
     let limits = runs.iter().flat_map(limits::weather).collect();
     Ok((json!({ "nodes": 128, "runs": runs }), limits))
@@ -176,7 +176,7 @@ fn zone_loss(args: &args::Measure) -> Measured {
     let nodes = if args.quick { 300 } else { 5_000 };
     let (mut runs, mut limits) = (Vec::new(), Vec::new());
     for with_leader in [false, true] {
-        let (run, cost) = timed(|| measure::zone_loss(nodes, with_leader, args.seed))?;
+        let (run, cost) = timed(|| measure_zone_loss(nodes, with_leader, args.seed))?;
         limits.extend(limits::zone_loss(&run, cost.cpu_s));
         runs.push(json!({ "result": run, "cost": cost }));
     }
@@ -186,19 +186,19 @@ fn zone_loss(args: &args::Measure) -> Measured {
 fn steady(args: &args::Measure) -> Measured {
     let (nodes, seconds) = if args.quick { (300, 30) } else { (5_000, 120) };
     let run =
-        measure::steady(nodes, seconds, args.seed, swimlet_report::cpu_s).map_err(input_error)?;
+        measure_steady(nodes, seconds, args.seed, swimlet_report::cpu_s).map_err(input_error)?;
     Ok((json!({ "result": run }), limits::steady(&run)))
 }
 
 fn join(args: &args::Measure) -> Measured {
     let nodes = if args.quick { 280 } else { 4_980 };
-    let (run, cost) = timed(|| measure::join(nodes, 60, args.seed))?;
+    let (run, cost) = timed(|| measure_join(nodes, 60, args.seed))?;
     Ok((json!({ "result": run, "cost": cost }), limits::join(&run)))
 }
 
 fn rolling(args: &args::Measure) -> Measured {
     let nodes = if args.quick { 300 } else { 5_000 };
-    let (run, cost) = timed(|| measure::rolling(nodes, args.seed))?;
+    let (run, cost) = timed(|| measure_rollout(nodes, args.seed))?;
     Ok((
         json!({ "result": run, "cost": cost }),
         limits::rolling(&run),

@@ -2,8 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use swimlet_sim::scenario::{Outcome, ScenarioFile, run_file};
-use swimlet_sim::{Record, What};
+use swimlet_sim::{Outcome, Record, ScenarioFile, What, run_file};
 
 use super::output::{print_error, print_line};
 use super::trace::{format_record, in_plain_terms};

@@ -1,11 +1,8 @@
 //! Connects the production write attempt to simulated API calls. The attempt makes every decision.
 
-use swimlet_cluster::Mode;
-use swimlet_cluster::connection::fault::Fault;
-use swimlet_cluster::writes::writer::machine::{End, Now, Step, Stored, Unknown};
-use swimlet_cluster::writes::writer::schedule::Begun;
+use swimlet_client::{Begun, Fault, Step, Stored, Unknown, WriteEnd, WriteNow};
+use swimlet_judge::{Mode, NodeSeen, ReadyStatus, WriteOutcome};
 use swimlet_protocol::Moment;
-use swimlet_verdict::{NodeSeen, ReadyStatus, WriteOutcome};
 
 use crate::event::{Operation, Reply};
 use crate::scheduler::LocalClock;
@@ -20,7 +17,7 @@ pub(super) struct Attempt {
 /// What an attempt needs next.
 pub(super) enum Next {
     Call(Box<Attempt>, Operation),
-    Done(Box<Begun>, End),
+    Done(Box<Begun>, WriteEnd),
 }
 
 impl Attempt {
@@ -51,7 +48,7 @@ impl Attempt {
         may_act: bool,
         reply: Result<Reply, Fault>,
     ) -> Box<Self> {
-        let now = Now {
+        let now = WriteNow {
             moment,
             // The simulated API server sets the transition time itself.
             wall_us: 0,

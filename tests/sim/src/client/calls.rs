@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use swimlet_cluster::connection::client::{FINISH_WITHIN, HUNG_AFTER};
-use swimlet_cluster::election::state::Action;
+use swimlet_client::{ElectionAction, FINISH_WITHIN, HUNG_AFTER};
 use swimlet_protocol::Moment;
 
 use super::connections::{Pool, Status};
@@ -64,7 +63,7 @@ impl Call {
 
 const fn is_read(operation: &Operation) -> bool {
     match operation {
-        Operation::Elect(action, _) => matches!(action, Action::Read),
+        Operation::Elect(action, _) => matches!(action, ElectionAction::Read),
         Operation::Heartbeat(_) | Operation::NodeHeartbeat(..) | Operation::Patch { .. } => false,
         Operation::List
         | Operation::GetLease(_)
@@ -80,7 +79,7 @@ impl KubeClient {
             .calls
             .values()
             .filter(|in_flight| in_flight.call.pool() == Pool::Heartbeats);
-        requests.count() > swimlet_cluster::heartbeats::REQUESTS_AT_ONCE
+        requests.count() > swimlet_client::REQUESTS_AT_ONCE
     }
 
     /// Starts a call and returns its ID.

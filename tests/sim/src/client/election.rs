@@ -1,9 +1,8 @@
 //! An aggregator's candidacy, and what its election calls reveal about the API server.
 
-use swimlet_cluster::connection::health::CallHealth;
-use swimlet_cluster::election::state::{Action, Election, Seen, Timing};
+use swimlet_client::{CallHealth, Election, ElectionAction, LeaseSeen, Timing};
+use swimlet_judge::ApiHealth;
 use swimlet_protocol::Moment;
-use swimlet_verdict::ApiHealth;
 
 use crate::event::Reply;
 
@@ -13,7 +12,7 @@ pub(super) struct Elector {
     /// The last seen resourceVersion of the election's Lease.
     version: u64,
     /// The call in flight, and when it was sent.
-    pending: Option<(Action, Moment)>,
+    pending: Option<(ElectionAction, Moment)>,
     calls: CallHealth,
     api_health: Option<ApiHealth>,
     paused: bool,
@@ -22,7 +21,7 @@ pub(super) struct Elector {
 /// What the election needs next.
 pub(super) enum Next {
     /// A call, with the last seen version.
-    Call(Action, u64),
+    Call(ElectionAction, u64),
     PollAt(Moment),
     Nothing,
 }
@@ -72,8 +71,8 @@ impl Elector {
             return expiry.map_or(Next::Nothing, Next::PollAt);
         }
         match self.election.poll(now) {
-            Action::Sleep(until) => Next::PollAt(until),
-            Action::Stopped => Next::Nothing,
+            ElectionAction::Sleep(until) => Next::PollAt(until),
+            ElectionAction::Stopped => Next::Nothing,
             action => {
                 self.pending = Some((action, now));
                 Next::Call(action, self.version)
@@ -96,7 +95,7 @@ impl Elector {
                 (self.version, self.paused) = (version, paused);
                 seen
             }
-            _ => Seen::Failed { after: None },
+            _ => LeaseSeen::Failed { after: None },
         };
         self.election.handle(sent, now, action, seen);
     }

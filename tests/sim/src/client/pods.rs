@@ -2,38 +2,30 @@
 //!
 //! A call takes effect when it is sent, and its reply comes after the server's latency. A stalled host
 //! delays both. These calls use no random number, connection or CPU time, so they change nothing else
-//! in a run.
+//! in a run. Workloads are not read: a replica's always keeps a Ready pod on another host.
 
 use std::time::Duration;
 
-use swimlet_cluster::writes::pods::PODS_AT_ONCE;
-use swimlet_cluster::writes::pods::machine::{
-    Check, MarkedPod, NODE_READ_AGE_MAX, Now, OBSERVE_EVERY, Outage, PassEnd, PodMarks,
+use swimlet_client::{
+    Begun, MarkedPod, NODE_READ_AGE_MAX, Outage, PODS_AT_ONCE, PassEnd, PodCheck, PodMarks,
+    PodsNow, WriteEnd,
 };
-use swimlet_cluster::writes::writer::machine::End;
-use swimlet_cluster::writes::writer::schedule::Begun;
+use swimlet_judge::{LeaseRead, Mode};
 use swimlet_protocol::{Moment, NodeName};
-use swimlet_roles::Aggregator;
-use swimlet_verdict::{Judge, LeaseRead, Mode, NodeRef, Verdict};
 
 use super::restores::Restoring;
 use super::{CALL_TIMEOUT, KubeClient};
-use crate::api::ApiServer;
+use crate::api::{ApiServer, Pod};
 use crate::env::Env;
 use crate::event::Event;
 use crate::host::Stalled;
 use crate::record::NodeId;
 
-/// As in the aggregator's judge task.
-const CONFIRM_EVERY: Duration = Duration::from_secs(1);
-
 pub(super) struct PodMarker {
     pub(super) marks: PodMarks,
     passes: Vec<Pass>,
     restores: Vec<Restoring>,
-    next_confirmation: Moment,
-    next_observation: Moment,
-    has_absent_nodes: bool,
+    next_tick: Moment,
     next_poll: Moment,
 }
 
@@ -43,7 +35,8 @@ struct Pass {
     next: Step,
     /// When the call in flight ends.
     resumes_at: Moment,
-    listed: usize,
+    /// The listed pods that it has yet to patch.
+    listed: Vec<Pod>,
     patched: usize,
     /// When the age of the latest Node read begins, and how many pods were patched by then.
     read_at: Moment,
@@ -55,8 +48,6 @@ enum Step {
     ReadNode,
     /// With the fingerprint of an earlier read.
     ReadLease(u64),
-    /// After the host's return.
-    ReadLeaseAgain,
     Patch,
     End(PassEnd),
 }
@@ -67,61 +58,27 @@ impl PodMarker {
             marks: PodMarks::new(seed),
             passes: Vec::new(),
             restores: Vec::new(),
-            next_confirmation: now,
-            next_observation: now,
-            has_absent_nodes: false,
+            next_tick: now,
             next_poll: now,
         }
     }
 }
 
 impl KubeClient {
-    /// Passes the judge's confirmations to the machine, and polls it for whatever else has changed.
-    pub(crate) fn confirm_pods(&mut self, env: &mut Env, judge: &Judge) {
+    /// Gives the machine an input, and polls it.
+    pub(super) fn update_pods(&mut self, env: &mut Env, input: impl FnOnce(&mut PodMarks, Moment)) {
         let now = self.now(env);
-        if now < self.pods.next_confirmation {
-            return;
-        }
-        self.pods.next_confirmation = now + CONFIRM_EVERY;
-        let marks = &mut self.pods.marks;
-        let mut nodes = marks.awaiting_verdict();
-        // The only other writer here is Kubernetes, whose Unknown no circuit breaker restricts.
-        nodes.retain(|node| {
-            judge
-                .explain(&node.name)
-                .is_some_and(|found| found.is_confirmed_unreachable())
-        });
-        marks.confirm_unreachable(now, &nodes);
-        for node in marks.decisions() {
-            marks.confirm_decision(now, &node, judge.confirms_pod_mark(&node));
-        }
+        input(&mut self.pods.marks, now);
         self.poll_pods_at(env, now);
     }
 
-    /// When the process must wake to call [`Self::observe_absent_nodes`].
-    pub(crate) fn next_observation(&self) -> Option<Moment> {
-        (self.pods.has_absent_nodes).then_some(self.pods.next_observation)
-    }
-
-    pub(crate) fn observe_absent_nodes(&mut self, env: &mut Env, aggregator: &Aggregator) {
+    /// Polls the machine once a second, for changes of leadership, pauses, modes and the writer's backlog.
+    pub(crate) fn tick_pods(&mut self, env: &mut Env) {
         let now = self.now(env);
-        if now >= self.pods.next_observation {
-            self.pods.next_observation = now + OBSERVE_EVERY;
-            let nodes = self.pods.marks.absent_nodes(now);
-            self.pods.has_absent_nodes = !nodes.is_empty();
-            for node in &nodes {
-                self.observe(env, aggregator, node);
-            }
-            if self.pods.has_absent_nodes {
-                self.poll_pods_at(env, now);
-            }
+        if now >= self.pods.next_tick {
+            self.pods.next_tick = now + Duration::from_secs(1);
+            self.poll_pods_at(env, now);
         }
-    }
-
-    pub(crate) fn observe(&mut self, env: &Env, aggregator: &Aggregator, node: &NodeRef) {
-        let now = self.now(env);
-        let signs = aggregator.signs_of_life(now, node);
-        (self.pods.marks).observe(now, node, signs.unwrap_or_default());
     }
 
     pub(super) fn pass_to_pod_marker(
@@ -129,24 +86,21 @@ impl KubeClient {
         env: &mut Env,
         api: &ApiServer,
         begun: &Begun,
-        end: &End,
+        end: &WriteEnd,
     ) {
         let now = self.now(env);
         let node = &begun.decision.node;
         let marks = &mut self.pods.marks;
         match end {
-            End::Written(..) => {
+            WriteEnd::Written(..) => {
                 // The simulated API server sets the transition time itself.
                 let stored = env
                     .hosts
                     .named(&node.name)
                     .and_then(|id| api.store().ready(id));
                 marks.node_marked(now, node, stored.and_then(|ready| ready.transition));
-                if begun.is_found_alive() {
-                    marks.verdict_reached(now, node, Verdict::Alive);
-                }
             }
-            End::PodsOnly(Mode::Enforce) => {
+            WriteEnd::PodsOnly(Mode::Enforce) => {
                 marks.pods_only(now, &begun.decision, begun.is_withdrawn())
             }
             _ => {}
@@ -165,7 +119,7 @@ impl KubeClient {
             Some(node) if env.settings.is_observed(node, env.now()) => Mode::Observe,
             _ => Mode::Enforce,
         };
-        let now = Now {
+        let now = PodsNow {
             moment,
             may_act: self.elector.may_act(moment),
             mode_of: &mode_of,
@@ -212,7 +166,7 @@ impl KubeClient {
             due.into_iter()
                 .filter_map(|outage| Pass::new(env, moment, outage)),
         );
-        let due = marks.restores_due(now, leads, backlog).into_iter();
+        let due = marks.restores_due(now, backlog).into_iter();
         restores.extend(due.map(|restore| Restoring::new(moment, restore)));
         let calls = passes.iter().map(|pass| pass.resumes_at);
         let calls = calls.chain(restores.iter().map(|restoring| restoring.resumes_at));
@@ -242,19 +196,19 @@ impl Pass {
             outage,
             next: Step::List,
             resumes_at: now,
-            listed: 0,
+            listed: Vec::new(),
             patched: 0,
             read_at: now,
             patched_before_read: 0,
         })
     }
 
-    fn check_before_patch(&mut self, now: Now, marks: &PodMarks) {
+    fn check_before_patch(&mut self, now: PodsNow, marks: &PodMarks) {
         if !matches!(self.next, Step::Patch) {
             return;
         }
         let is_first_since_read = self.patched == self.patched_before_read;
-        self.next = if self.patched == self.listed {
+        self.next = if self.listed.is_empty() {
             Step::End(PassEnd::Done(self.patched))
         } else if !marks.may_mark(now, &self.outage) {
             Step::End(PassEnd::Interrupted)
@@ -268,11 +222,13 @@ impl Pass {
     }
 
     /// Makes the next call, and returns the step that follows its reply.
-    fn call(&mut self, env: &Env, api: &mut ApiServer, now: Now, marks: &mut PodMarks) -> Step {
+    fn call(&mut self, env: &Env, api: &mut ApiServer, now: PodsNow, marks: &mut PodMarks) -> Step {
         match &self.next {
             Step::List => {
-                self.listed = api.workloads.ready(self.node);
-                match self.listed {
+                let is_covered = |pod: &Pod| pod.is_replica() || !self.outage.is_pods_only();
+                self.listed = api.ready_pods(self.node).filter(is_covered).collect();
+                marks.found_ready_pods(now.moment, &self.outage, self.listed.len());
+                match self.listed.len() {
                     0 => Step::End(PassEnd::Done(0)),
                     _ if marks.may_mark(now, &self.outage) => Step::ReadNode,
                     _ => Step::End(PassEnd::Blocked),
@@ -284,14 +240,12 @@ impl Pass {
                 self.patched_before_read = self.patched;
                 let mode = (now.mode_of)(&self.outage.node.name);
                 let live = api.store().get(self.node);
-                let check = live.map_or(Check::Failed, |(live, _)| self.outage.check(&live, mode));
+                let check =
+                    live.map_or(PodCheck::Failed, |(live, _)| self.outage.check(&live, mode));
                 let lease = match check {
-                    Check::Passed if marks.needs_lease_read(&self.outage.node) => {
-                        return Step::ReadLeaseAgain;
-                    }
-                    Check::Passed => None,
-                    Check::ReadLease(decision) => decision.evidence.lease,
-                    Check::Failed => return Step::End(PassEnd::Interrupted),
+                    PodCheck::Passed => None,
+                    PodCheck::ReadLease(decision) => decision.evidence.lease,
+                    PodCheck::Failed => return Step::End(PassEnd::Interrupted),
                 };
                 lease.map_or(Step::Patch, Step::ReadLease)
             }
@@ -301,23 +255,15 @@ impl Pass {
                 }
                 _ => Step::Patch,
             },
-            Step::ReadLeaseAgain => {
-                let read = api.store().lease(self.node);
-                if marks.lease_read(now.moment, &self.outage.node, read) {
-                    Step::End(PassEnd::Interrupted)
-                } else {
-                    Step::Patch
-                }
-            }
             Step::Patch => {
-                for _ in 0..PODS_AT_ONCE.min(self.listed - self.patched) {
-                    if let Some(version) = api.workloads.patch(env.now(), self.node) {
+                for pod in self.listed.drain(..PODS_AT_ONCE.min(self.listed.len())) {
+                    if let Some(version) = api.mark_pod(env.now(), self.node, pod) {
                         let version = version.to_string();
                         let pod = MarkedPod {
                             version,
                             ..MarkedPod::default()
                         };
-                        marks.pod_marked(&self.outage.node, pod);
+                        marks.pod_marked(&self.outage, Some(pod));
                     }
                     self.patched += 1;
                 }

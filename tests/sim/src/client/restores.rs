@@ -2,8 +2,7 @@
 //!
 //! Boot IDs and `NodeFence`s are not modelled, so the machine alone must rule out a reboot and a proof.
 
-use swimlet_cluster::writes::pods::PODS_AT_ONCE;
-use swimlet_cluster::writes::pods::machine::{NODE_READ_AGE_MAX, Now, PodMarks, Restore};
+use swimlet_client::{NODE_READ_AGE_MAX, PODS_AT_ONCE, PodMarks, PodsNow, Restore};
 use swimlet_protocol::Moment;
 
 use crate::api::ApiServer;
@@ -26,7 +25,7 @@ impl Restoring {
     }
 
     /// Whether the restore makes another call.
-    pub(super) fn continues(&self, now: Now, marks: &PodMarks) -> bool {
+    pub(super) fn continues(&self, now: PodsNow, marks: &PodMarks) -> bool {
         let is_fresh = |at| now.moment.since(at) <= NODE_READ_AGE_MAX;
         !self.restore.pods.is_empty()
             && self.read_at.is_none_or(is_fresh)
@@ -34,7 +33,7 @@ impl Restoring {
     }
 
     /// Reads the Node, or else patches the next pods.
-    pub(super) fn call(&mut self, env: &Env, api: &mut ApiServer, now: Now) {
+    pub(super) fn call(&mut self, env: &Env, api: &mut ApiServer, now: PodsNow) {
         let restore = &mut self.restore;
         let Some(node) = env.hosts.named(&restore.node.name) else {
             return restore.pods.clear();
@@ -49,7 +48,7 @@ impl Restoring {
         }
         let patched = restore.pods.drain(..PODS_AT_ONCE.min(restore.pods.len()));
         for version in patched.flat_map(|pod| pod.version.parse()) {
-            api.workloads.restore(env.now(), node, version);
+            api.restore_pod(env.now(), node, version);
         }
     }
 }

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swimlet_cluster::watches::nodes::{RECONNECT_DELAYS, STALE_AFTER};
+use swimlet_client::{RECONNECT_DELAYS, STALE_AFTER};
+use swimlet_judge::{AgentPod, NodeRef, NodeSeen, Routes, WatchHealth};
 use swimlet_protocol::{Backoff, Moment};
-use swimlet_verdict::{AgentPod, NodeRef, NodeSeen, Routes, WatchHealth};
 
 use crate::event::WatchEvent;
 use crate::record::NodeId;

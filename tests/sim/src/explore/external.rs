@@ -1,10 +1,9 @@
 //! Turns some schedules into ones for the external mode of KEP-6371, in which Kubernetes marks no node.
 
 use super::generate::Rng;
-use crate::fault::{Block, Fault, KubeletState, Part, Port, Return, Target};
 use crate::invariants::COMPLETE_WITHIN;
 use crate::scenario::{Event, Feature, ScenarioFile, Setting};
-use crate::units::Span;
+use swimlet_scenario::{Block, Fault, KubeletState, Part, Port, Return, Span, Target};
 
 /// Separates these random numbers from those of the faults, the settings and the world.
 const STREAM: u64 = u64::from_be_bytes(*b"external");

@@ -5,11 +5,11 @@ mod faults;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
-use crate::fault::{Block, Fault, Port, Target};
 use crate::scenario::{Event, Scenario};
-use crate::topology::{Latency, Network, Profile, Start, Topology};
-use crate::units::{Ppm, Span};
 use faults::{crash, fault, shutdown, target};
+use swimlet_scenario::{
+    Block, Fault, Latency, Network, Port, Ppm, Profile, Span, Start, Target, Topology,
+};
 
 /// The size limit of most clusters: large enough that not every member probes every other, and
 /// small enough that a run takes less than a second.
@@ -147,7 +147,7 @@ pub fn generate(seed: u64) -> Scenario {
         };
     }
     if rng.one_in(4) {
-        scenario.topology.node_mark_delay = Span::from_secs(rng.pick(&[10, 40, 40]));
+        scenario.topology.node_mark_delay = Span::from_secs(rng.pick(&[10, 0, 0]));
     }
     // Drawn last, so that the rest of each seed's schedule is the same with or without it.
     if rng.one_in(5) {

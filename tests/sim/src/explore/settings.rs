@@ -7,8 +7,7 @@ use super::external::sometimes_make_external;
 use super::generate::{Rng, generate};
 use crate::invariants::STARVED_EXTRA_TIME;
 use crate::scenario::{Feature, Pool, Scenario, ScenarioFile, Setting};
-use crate::topology::Profile;
-use crate::units::Span;
+use swimlet_scenario::{Profile, Span};
 
 /// Separates these random numbers from those of the faults and of the world.
 const STREAM: u64 = u64::from_be_bytes(*b"settings");
@@ -71,14 +70,14 @@ fn obstacle(rng: &mut Rng) -> Feature {
 }
 
 fn pool(rng: &mut Rng) -> Feature {
-    let mut pool = Pool::default();
-    pool.observe = rng.one_in(8);
-    pool.profile = rng.pick(&[None, None, Some(Profile::Fast), Some(Profile::Cautious)]);
-    pool.node_mark_delay = rng
-        .pick(&[None, None, Some(0), Some(10), Some(40)])
-        .map(Span::from_secs);
-    pool.max_marked = rng.pick(&[None, Some(0), Some(1), Some(1), Some(3)]);
-    Feature::Pool(pool)
+    Feature::Pool(Pool {
+        observe: rng.one_in(8),
+        profile: rng.pick(&[None, None, Some(Profile::Fast), Some(Profile::Cautious)]),
+        node_mark_delay: rng
+            .pick(&[None, None, Some(0), Some(10), Some(40)])
+            .map(Span::from_secs),
+        max_marked: rng.pick(&[None, Some(0), Some(1), Some(1), Some(3)]),
+    })
 }
 
 fn setting(rng: &mut Rng, scenario: &Scenario, feature: Feature) -> Setting {

@@ -1,11 +1,9 @@
 //! Shrinks a failing scenario to fewer faults, fewer nodes and default settings, as long as it
 //! still violates the same invariant with the same seed.
 
-use crate::fault::Fault;
 use crate::invariants::Name;
 use crate::scenario::{Event, Scenario, ScenarioFile, parse};
-use crate::topology::{Network, Start, Topology};
-use crate::units::Span;
+use swimlet_scenario::{Fault, Network, Span, Start, Topology};
 
 /// The result of shrinking a failing scenario.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -166,8 +164,7 @@ fn default_settings(scenario: &Scenario, index: usize) -> Option<Scenario> {
         6 => candidate.topology.aggregators = 1,
         7 => candidate.topology.agentless = 0,
         8 => candidate.topology.status_report = defaults.status_report,
-        9 => candidate.topology.brake_share = None,
-        10 => candidate.topology.node_mark_delay = defaults.node_mark_delay,
+        9 => candidate.topology.node_mark_delay = defaults.node_mark_delay,
         _ => return None,
     }
     Some(candidate)
@@ -195,7 +192,7 @@ fn simpler_faults(scenario: &Scenario, index: usize) -> Option<Scenario> {
 
 fn simplify_fault(event: &mut Event) {
     match &mut event.what {
-        Fault::Crash { returns, .. } => *returns = crate::fault::Return::Same,
+        Fault::Crash { returns, .. } => *returns = swimlet_scenario::Return::Same,
         Fault::Sick { held, free, .. } => (*held, *free) = (Span::ZERO, Span::ZERO),
         Fault::Stop { over, .. } | Fault::Join { over, .. } => *over = Span::ZERO,
         _ => {}

@@ -1,9 +1,9 @@
 //! Translates faults of network paths into rules of the network.
 
 use crate::env::Env;
-use crate::fault::{Block, Fault, Port, Target};
 use crate::net::{Effect, Nodes, port_bit};
 use crate::record::{FaultId, NodeId};
+use swimlet_scenario::{Block, Fault, Port, Target};
 
 /// Adds the rules of a fault that hits `nodes`. `to` is the other end of a cut or a loss.
 pub(super) fn add_rules(

@@ -1,9 +1,8 @@
 //! The steps of a graceful node shutdown, in the order of the kubelet's shutdown manager and systemd.
 
-use crate::fault::{KubeletState, Part, Return};
 use crate::machines::Machines;
 use crate::record::NodeId;
-use crate::units::Span;
+use swimlet_scenario::{KubeletState, Part, Return, Span};
 
 const ANNOUNCE: usize = 0;
 const END_PODS: usize = 1;

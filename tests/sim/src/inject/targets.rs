@@ -7,8 +7,8 @@ use rand::seq::SliceRandom;
 
 use crate::api::ApiServer;
 use crate::env::Env;
-use crate::fault::Target;
 use crate::record::NodeId;
+use swimlet_scenario::Target;
 
 /// Remembers which nodes were hit, so that random targets prefer the others.
 #[derive(Default)]

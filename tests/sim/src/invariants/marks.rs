@@ -3,17 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use swimlet_judge::ReadyStatus;
 use swimlet_protocol::Moment;
 
 use super::{
     Checker, Facts, HOLD_SEEN_WITHIN, INNOCENT_FOR, Name, PAUSE_SEEN_WITHIN, Reporter,
     SETTING_SEEN_WITHIN, is_node_healthy,
 };
-use crate::fault::Fault;
-use crate::record::{FaultId, MemberId, NodeId, Reach, Record, What};
+use crate::record::{FaultId, MemberId, NodeId, PodWrite, Reach, Record, What};
 use crate::settings::Settings;
 use crate::truth::last_held;
-use crate::units::Span;
+use swimlet_scenario::{Fault, Span};
 
 pub(super) struct Fresh;
 
@@ -64,6 +64,11 @@ pub(super) struct Delayed {
     /// When each active fault began that rejects tokens, and its nodes. The ground truth does not show
     /// that those nodes have lost their proof of life.
     rejected: BTreeMap<FaultId, (Moment, Vec<NodeId>)>,
+    /// The Nodes that announced a shutdown at the latest check. A mark replaces the announcement.
+    shutting_down: BTreeSet<NodeId>,
+    /// When each Node was last Unknown, among those that a kubelet has reverted or replaced.
+    unknown_until: BTreeMap<NodeId, Moment>,
+    pod_changes_checked: usize,
 }
 
 impl Delayed {
@@ -71,6 +76,9 @@ impl Delayed {
         Self {
             settings,
             rejected: BTreeMap::new(),
+            shutting_down: BTreeSet::new(),
+            unknown_until: BTreeMap::new(),
+            pod_changes_checked: 0,
         }
     }
 
@@ -101,7 +109,11 @@ impl Checker for Delayed {
                 return;
             }
             What::FaultEnded { id } => return drop(self.rejected.remove(id)),
-            What::Written { node, .. } => *node,
+            What::TakenBack { node, .. } | What::Removed { node } => {
+                self.unknown_until.insert(*node, record.at);
+                return;
+            }
+            What::Written { node, .. } if !self.shutting_down.contains(node) => *node,
             _ => return,
         };
         let rejected = self.rejected.values().filter(|(_, it)| it.contains(&node));
@@ -119,6 +131,24 @@ impl Checker for Delayed {
                 node.0
             );
             reporter.add(Name::Delayed, text);
+        }
+    }
+
+    fn check_state(&mut self, facts: &dyn Facts, reporter: &mut Reporter<'_>) {
+        let nodes = (0..facts.nodes()).map(NodeId);
+        self.shutting_down = nodes.filter(|it| facts.announces_shutdown(*it)).collect();
+        let changes = &facts.pod_changes()[self.pod_changes_checked..];
+        self.pod_changes_checked += changes.len();
+        for change in changes.iter().filter(|it| it.write == PodWrite::Mark) {
+            // No precondition can cover a revert of the Node that follows the pod marker's read.
+            let was_unknown = (self.unknown_until.get(&change.node))
+                .is_some_and(|until| change.at.since(*until) <= SETTING_SEEN_WITHIN);
+            if !change.is_replica && change.node_status != ReadyStatus::Unknown && !was_unknown {
+                let node = change.node.0;
+                let text =
+                    format!("a pod of node {node} is no replica, and did not wait for its Node");
+                reporter.add(Name::Delayed, text);
+            }
         }
     }
 }
@@ -165,8 +195,7 @@ impl Checker for Once {
 pub(super) struct Obedient {
     pauses: BTreeMap<FaultId, Moment>,
     holds: BTreeMap<FaultId, (Moment, BTreeSet<NodeId>)>,
-    /// How many of the pods' marks, and of their restores, were checked.
-    pod_writes_checked: [usize; 2],
+    pod_changes_checked: usize,
 }
 
 impl Checker for Obedient {
@@ -207,13 +236,12 @@ impl Checker for Obedient {
 
 impl Obedient {
     fn check_pods_until(&mut self, facts: &dyn Facts, until: Moment, reporter: &mut Reporter<'_>) {
-        let lists = [facts.pod_patches(), facts.pod_restores()];
-        for (kind, writes) in lists.into_iter().enumerate() {
-            while let Some(&(at, node)) = writes.get(self.pod_writes_checked[kind])
-                && at <= until
-            {
-                self.pod_writes_checked[kind] += 1;
-                self.check(at, node, "a pod of node", reporter);
+        while let Some(change) = facts.pod_changes().get(self.pod_changes_checked)
+            && change.at <= until
+        {
+            self.pod_changes_checked += 1;
+            if matches!(change.write, PodWrite::Mark | PodWrite::Restore) {
+                self.check(change.at, change.node, "a pod of node", reporter);
             }
         }
     }

@@ -6,10 +6,9 @@ use std::time::Duration;
 use swimlet_protocol::{MemberState, Moment};
 
 use super::{Checker, Facts, HEALED_WITHIN, NEWEST_WITHIN, Name, Reporter, is_host_healthy};
-use crate::fault::Fault;
 use crate::record::{MemberId, NodeId, Reach, Record, What};
 use crate::truth::held_throughout;
-use crate::units::Ppm;
+use swimlet_scenario::{Fault, Ppm};
 
 /// Above this many members, checking every pair would cost more than the run itself.
 const MEMBERS_MAX: u32 = 256;

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use swimlet_judge::Verdict;
 use swimlet_protocol::Moment;
-use swimlet_verdict::Verdict;
 
 use super::mesh::is_disturbance;
 use super::{Checker, Facts, Name, RECOVERED_WITHIN, Reporter, is_host_healthy, is_node_healthy};
-use crate::fault::Fault;
 use crate::record::{FaultId, MemberId, NodeId, Reach, Record, What};
+use swimlet_scenario::Fault;
 
 /// Checks [`Name::Recovered`], once per quiet period. Nodes that are still down do not prevent the
 /// check.

@@ -12,13 +12,12 @@ use swimlet_protocol::{Moment, Role};
 
 use super::marks::mark_delay;
 use super::{Checker, Facts, Name, NodeFacts, Reporter, does_kubelet_work, is_host_healthy};
-use crate::fault::{Fault, KubeletState};
 use crate::record::{FaultId, MemberId, NodeId, Reach, Record, Truth, What};
 use crate::settings::Settings;
-use crate::topology::Topology;
 use crate::truth::{held_throughout, last_held, runs};
 pub(crate) use complete::COMPLETE_WITHIN;
 use requests::{Delays, TIMEOUT};
+use swimlet_scenario::{Fault, KubeletState, Topology};
 
 /// Within this time a new agent has joined and was asked for its proof check.
 const JOINS: Duration = Duration::from_secs(30);
@@ -139,7 +138,7 @@ impl Checker for Rules {
             self.checker.observe(now.since(Moment::ORIGIN), &cluster),
             found,
         );
-        self.pods.observe(facts, &self.checker, &cluster, found);
+        self.pods.observe(facts, &mut self.checker, &cluster, found);
         self.check_complete(facts, &cluster, found);
         self.observed = now;
         self.faults

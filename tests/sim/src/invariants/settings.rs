@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use swimlet_judge::Verdict;
 use swimlet_protocol::Moment;
-use swimlet_verdict::Verdict;
 
 use super::marks::last_healthy;
 use super::mesh::is_disturbance;
 use super::{Checker, Facts, Name, Reporter, SETTING_SEEN_WITHIN};
-use crate::fault::Fault;
 use crate::record::{FaultId, NodeId, Record, What};
 use crate::settings::Settings;
 use crate::truth::held_throughout;
+use swimlet_scenario::Fault;
 
 /// No kubelet counts as silent sooner after its failure: two missed renewals take 11 to 21 s.
 const SILENT_AFTER: Duration = Duration::from_secs(10);

@@ -5,8 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use swimlet_mesh::Input;
-use swimlet_protocol::stream::SyncRequest;
-use swimlet_protocol::{Identity, MemberKey, Role};
+use swimlet_protocol::{Identity, MemberKey, Role, SyncRequest};
 
 use super::path::{self, INITIAL_BYTES, PTO, UDP_HEADERS};
 use crate::env::Env;

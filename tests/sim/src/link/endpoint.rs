@@ -5,8 +5,7 @@ use std::time::Duration;
 use std::vec::IntoIter;
 
 use swimlet_mesh::Input;
-use swimlet_protocol::stream::{SyncPart, SyncRequest};
-use swimlet_protocol::{Few, Frame, Identity, MemberKey, Moment};
+use swimlet_protocol::{Few, Frame, Identity, MemberKey, Moment, SyncPart, SyncRequest};
 
 use super::dials::{Accepted, Dials, Goal};
 use super::handshakes::{ANSWER_WITHIN, Admission, Handshakes};

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use swimlet_protocol::codec::encoded_len;
+use swimlet_protocol::encoded_len;
 
 use crate::env::Env;
 use crate::event::{Event, LinkTimer, ProcessEvent};
-use crate::fault::Port;
 use crate::net::Delivery;
 use crate::packet::Packet;
 use crate::record::{MemberId, NodeId};
+use swimlet_scenario::Port;
 
 /// The bytes of the IPv4 and UDP headers.
 pub(super) const UDP_HEADERS: usize = 28;

@@ -5,8 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use swimlet_mesh::Input;
-use swimlet_protocol::codec::encoded_len;
-use swimlet_protocol::stream::{SyncPart, SyncRequest};
+use swimlet_protocol::{SyncPart, SyncRequest, encoded_len};
 
 use super::path::{self, ACK_BYTES, INITIAL_BYTES, OVERHEAD};
 use crate::env::Env;

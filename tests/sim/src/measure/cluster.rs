@@ -9,11 +9,9 @@ use swimlet_protocol::MemberState;
 
 use super::load::LoadSampler;
 use super::{Load, Measured, Times, count_false_positives, draw};
-use crate::fault::{Fault, Port, Return, Target};
 use crate::record::{Counters, MemberId, NodeId, What};
-use crate::topology::{Network, Topology};
-use crate::units::{Ppm, Span};
 use crate::world::World;
+use swimlet_scenario::{Fault, Network, Port, Ppm, Return, Span, Target, Topology};
 
 /// How long a cluster runs before a measurement begins.
 const WARM_UP: Duration = Duration::from_secs(20);
@@ -235,7 +233,7 @@ pub fn rolling(nodes: u32, seed: u64) -> Measured<Rolled> {
         load.sample(&world);
     }
     let converged_s = seconds_to_converge(&mut world, 180).map(|seconds| seconds + over_s);
-    let is_mark = |what: &What| matches!(what, What::Written { .. });
+    let is_mark = |what: &What| what.marked_node().is_some();
     let writes = world
         .records()
         .iter()
@@ -269,13 +267,14 @@ fn seconds_to_converge(world: &mut World, seconds_max: u64) -> Option<u64> {
     None
 }
 
-/// Measures the loss of one of three zones.
+/// Measures the loss of one of three zones, without a node mark delay.
 ///
 /// # Errors
 /// If the topology is invalid.
 pub fn zone_loss(nodes: u32, with_leader: bool, seed: u64) -> Measured<ZoneLost> {
     let topology = Topology {
         nodes,
+        node_mark_delay: Span::ZERO,
         ..Topology::default()
     };
     let mut world = World::new(&topology, &Network::default(), seed)?;
@@ -348,7 +347,7 @@ pub fn weather(weather: Weathers, seed: u64) -> Measured<Weathered> {
                 to: nodes,
                 ports: vec![Port::Mesh, Port::Kubelet],
                 both: false,
-                block: crate::fault::Block::Drop,
+                block: swimlet_scenario::Block::Drop,
             };
             world.schedule(Span::from_secs(10), Some(Span::from_secs(240)), inbound_cut);
         }
@@ -414,8 +413,10 @@ fn summarize(
     };
     for record in world.records() {
         match record.what {
-            What::Written { node, .. } if hit.contains(&node) => writes += 1,
-            What::Written { .. } => false_writes += 1,
+            What::Written { node, .. } | What::PodsMarked { node, .. } if hit.contains(&node) => {
+                writes += 1;
+            }
+            What::Written { .. } | What::PodsMarked { .. } => false_writes += 1,
             What::Held {
                 by,
                 about,

@@ -11,11 +11,9 @@ use swimlet_protocol::Moment;
 
 use super::{Measured, Times, draw, is_false_positive};
 use crate::baseline::Baseline;
-use crate::fault::{Fault, Return, Target};
 use crate::record::{NodeId, What};
-use crate::topology::{Network, Profile, Topology};
-use crate::units::{Ppm, Span};
 use crate::world::World;
+use swimlet_scenario::{Fault, Network, Ppm, Profile, Return, Span, Target, Topology};
 
 /// The maximum number of progress steps in a detection benchmark.
 pub const STEPS: u32 = 100;
@@ -88,8 +86,8 @@ fn crash_times(nodes: u32, crashes: u32, seed: u64) -> Vec<Duration> {
         .collect()
 }
 
-/// Measures detection of `crashes` consecutive node crashes at 1% packet loss. Calls `step` after
-/// each of its [`STEPS`].
+/// Measures detection of `crashes` consecutive node crashes at 1% packet loss, without a node mark
+/// delay. Calls `step` after each of its [`STEPS`].
 ///
 /// # Errors
 /// If the topology is invalid.
@@ -103,6 +101,7 @@ pub fn detection(
     let topology = Topology {
         nodes,
         profile,
+        node_mark_delay: Span::ZERO,
         ..Topology::default()
     };
     let network = Network {

@@ -11,11 +11,9 @@ use swimlet_protocol::MemberState;
 
 use super::{Measured, count_false_positives, draw};
 use crate::baseline::Baseline;
-use crate::fault::{Fault, Target};
 use crate::record::{NodeId, What};
-use crate::topology::{Network, Topology};
-use crate::units::Span;
 use crate::world::World;
+use swimlet_scenario::{Fault, Network, Span, Target, Topology};
 
 /// The cluster size in the paper.
 const NODES: u32 = 128;
@@ -132,7 +130,7 @@ fn run_swimlet(cell: Cell) -> Measured<CellCounts> {
                     counts.count(&stalled, by, about);
                 }
             }
-            What::Written { .. } => counts.writes += 1,
+            What::Written { .. } | What::PodsMarked { .. } => counts.writes += 1,
             _ => {}
         }
     }

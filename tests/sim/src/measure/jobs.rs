@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 
 use swimlet_protocol::lock;
 
-use crate::topology::TopologyError;
+use swimlet_scenario::TopologyError;
 
 /// Runs jobs on one thread per core, up to `threads_max`, and returns the results in job order.
 /// Calls `progress` with the number of finished jobs.

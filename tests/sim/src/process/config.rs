@@ -1,24 +1,23 @@
 //! Translates a scenario into the settings of the production roles.
 
+use swimlet_judge::{Limit, Mode, NodeRef, Off, Policy, WaitingPods};
 use swimlet_protocol::MemberKey;
-use swimlet_scenario::Feature;
-use swimlet_verdict::{Limit, Mode, NodeRef, Off, Policy, WaitingPods};
+use swimlet_scenario::{Feature, Guard, Profile, Topology};
 
 use crate::env::Env;
-use crate::topology::{Guard, Profile, Topology};
 
-pub(super) fn judge(topology: &Topology, me: MemberKey) -> swimlet_verdict::Config {
-    let mut config = swimlet_verdict::Config::new(me);
+pub(super) fn judge(topology: &Topology, me: MemberKey) -> swimlet_judge::Config {
+    let mut config = swimlet_judge::Config::new(me);
     config.profile = profile(topology.profile);
     config.node_mark_delay = topology.node_mark_delay.duration();
     config
 }
 
-const fn profile(profile: Profile) -> swimlet_verdict::Profile {
+const fn profile(profile: Profile) -> swimlet_judge::Profile {
     match profile {
-        Profile::Default => swimlet_verdict::Profile::Default,
-        Profile::Fast => swimlet_verdict::Profile::Fast,
-        Profile::Cautious => swimlet_verdict::Profile::Cautious,
+        Profile::Default => swimlet_judge::Profile::Default,
+        Profile::Fast => swimlet_judge::Profile::Fast,
+        Profile::Cautious => swimlet_judge::Profile::Cautious,
     }
 }
 
@@ -31,7 +30,7 @@ const fn mode(observe: bool) -> Mode {
 }
 
 /// The node's current policy: the most cautious values of its pools, and all their limits.
-pub(super) fn policy(env: &Env, node: &NodeRef) -> Option<Policy> {
+pub(crate) fn policy(env: &Env, node: &NodeRef) -> Option<Policy> {
     let (settings, topology, now) = (&env.settings, env.topology(), env.now());
     let node = env.hosts.named(&node.name)?;
     let pools = || settings.pools(node, now);
@@ -42,7 +41,7 @@ pub(super) fn policy(env: &Env, node: &NodeRef) -> Option<Policy> {
     for (index, pool) in pools() {
         if let Some(limit) = pool.max_marked {
             let name = format!("pool-{index}");
-            policy = policy.also_in_pool(&name, Limit::Count(limit), mode(pool.observe));
+            policy = policy.in_pool(&name, Limit::Count(limit), mode(pool.observe));
         }
     }
     Some(policy)
@@ -62,16 +61,16 @@ pub(super) fn waiting_pods(env: &Env) -> WaitingPods {
     WaitingPods::Known(pods.collect())
 }
 
-pub(super) fn judge_switches(topology: &Topology) -> swimlet_verdict::Switches {
+pub(super) fn judge_switches(topology: &Topology) -> swimlet_judge::Switches {
     let on = |guard: Guard| !topology.without.contains(&guard);
-    let switches = swimlet_verdict::Switches {
+    let switches = swimlet_judge::Switches {
         verification: on(Guard::Verification),
         baseline: on(Guard::Baseline),
         distinct_accusers: on(Guard::DistinctAccusers),
-        ..swimlet_verdict::Switches::default()
+        ..swimlet_judge::Switches::default()
     };
     let rules = topology.without.iter().copied().filter_map(rule);
-    rules.fold(switches, swimlet_verdict::Switches::without)
+    rules.fold(switches, swimlet_judge::Switches::without)
 }
 
 /// The judge rule that a guard disables, if any.

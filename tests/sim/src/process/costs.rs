@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use swimlet_protocol::frame::PortAnswer;
-use swimlet_protocol::stream::SyncPart;
-use swimlet_protocol::{Frame, Moment};
-use swimlet_roles::member::Output;
+use swimlet_protocol::{Frame, Moment, PortAnswer, SyncPart};
+use swimlet_roles::MemberOutput;
 
 use super::inbox::Arrival;
 use crate::event::{ClientEvent, LinkTimer, ProcessEvent};
@@ -62,18 +60,20 @@ pub(super) fn of_arrival(arrival: &Arrival, now: Moment) -> Duration {
     }
 }
 
-pub(super) fn of_output(output: &Output) -> Duration {
+pub(super) fn of_output(output: &MemberOutput) -> Duration {
     match output {
-        Output::Send { .. } | Output::Close { .. } | Output::Sync { .. } => DATAGRAM,
-        Output::Dial { .. } | Output::Join { .. } => DIAL,
-        Output::SyncReply { parts, .. } => of_sync(parts),
-        Output::CheckPort { .. } => PORT_CHECK,
-        Output::Event(_) => Duration::ZERO,
+        MemberOutput::Send { .. } | MemberOutput::Close { .. } | MemberOutput::Sync { .. } => {
+            DATAGRAM
+        }
+        MemberOutput::Dial { .. } | MemberOutput::Join { .. } => DIAL,
+        MemberOutput::SyncReply { parts, .. } => of_sync(parts),
+        MemberOutput::CheckPort { .. } => PORT_CHECK,
+        MemberOutput::Event(_) => Duration::ZERO,
     }
 }
 
 /// The cost of one tick of the judge.
-pub(super) fn of_tick(stats: &swimlet_verdict::Stats) -> Duration {
+pub(super) fn of_tick(stats: &swimlet_judge::Stats) -> Duration {
     TICK_PER_NODE * stats.nodes as u32 + TICK_PER_CASE * stats.open_cases as u32
 }
 

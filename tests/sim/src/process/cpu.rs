@@ -6,7 +6,7 @@ use swimlet_protocol::{Moment, Role};
 
 use crate::env::Env;
 use crate::record::MemberId;
-use crate::units::Ppm;
+use swimlet_scenario::Ppm;
 
 /// The period of a CPU quota, in µs.
 const QUOTA_PERIOD: u64 = 100_000;
@@ -80,25 +80,10 @@ impl Cpu {
 
 /// When a throttled process can go on after `work`. It has one thread, and runs at the start of each
 /// period, as if the other processes of its cgroup used up the quota at once.
-fn within_quota(start: Moment, work: Duration, millicores: u32) -> Moment {
+#[must_use]
+pub fn within_quota(start: Moment, work: Duration, millicores: u32) -> Moment {
     let run = QUOTA_PERIOD * u64::from(millicores.clamp(1, 1_000)) / 1_000;
     let period = start.as_micros() / QUOTA_PERIOD;
     let used = (start.as_micros() % QUOTA_PERIOD).min(run) + work.as_micros() as u64;
     Moment::from_micros((period + used / run) * QUOTA_PERIOD + used % run)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Scenario 3 starves agents with this quota.
-    #[test]
-    fn work_beyond_a_quota_moves_to_the_next_periods() {
-        let done = |start, work| {
-            within_quota(Moment::from_micros(start), Duration::from_micros(work), 50).as_micros()
-        };
-        assert_eq!(done(1_004_000, 999), 1_004_999);
-        assert_eq!(done(1_004_000, 1_000), 1_100_000);
-        assert_eq!(done(1_050_000, 12_000), 1_302_000);
-    }
 }

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use swimlet_judge::ReadyStatus;
 use swimlet_protocol::Moment;
 use swimlet_roles::Aggregator;
 use swimlet_scenario::Feature;
-use swimlet_verdict::ReadyStatus;
 
 use crate::env::Env;
 use crate::event::ProcessEvent;

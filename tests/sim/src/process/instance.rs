@@ -5,12 +5,16 @@ mod settings;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use swimlet_judge::Judge;
 use swimlet_mesh::{Commons, Event as MeshEvent, Input as MeshInput, Mesh, Roster};
-use swimlet_protocol::frame::{Finding, PortAnswer};
-use swimlet_protocol::{Frame, MemberKey, MemberRecord, MemberState, Moment, NodeName, Role};
-use swimlet_roles::member::{Event as MemberEvent, Input, Output};
-use swimlet_roles::{Aggregator, Member, ProofCheck, SelfChecks, aggregator, checks, proof};
-use swimlet_verdict::Judge;
+use swimlet_protocol::{
+    Finding, Frame, MemberKey, MemberRecord, MemberState, Moment, NodeName, PortAnswer, Role,
+};
+use swimlet_roles::{
+    Aggregator, AggregatorConfig, AggregatorInput, AggregatorOutput, Looked, Member, MemberEvent,
+    MemberInput, MemberOutput, PROOF_TIMEOUT, ProofCheck, ProofInput, ProofOutput,
+    SELF_CHECK_TIMEOUT, SelfCheckInput, SelfCheckOutput, SelfChecks,
+};
 
 use super::fencer::Fencer;
 use super::{config, costs, liar};
@@ -75,7 +79,7 @@ impl Instance {
         let env = &*io.env;
         let (now, key, role) = (clock.local(env.now()), env.members.key(me), record.role);
         let aggregator = (role == Role::Aggregator).then(|| {
-            let config = aggregator::Config {
+            let config = AggregatorConfig {
                 judge: config::judge(env.topology(), key),
                 record: record.clone(),
                 host: Some(env.hosts.name(env.members.host(me)).clone()),
@@ -129,7 +133,7 @@ impl Instance {
         if let Some(client) = self.client() {
             client.release(io.env, io.api);
         }
-        self.feed(io, Input::Mesh(MeshInput::Leave));
+        self.feed(io, MemberInput::Mesh(MeshInput::Leave));
         let endpoint = io.links.endpoint(self.me);
         endpoint.close_all(io.env, CLOSE_AFTER_LEAVE);
     }
@@ -143,7 +147,7 @@ impl Instance {
             let tick = costs::of_tick(&aggregator.judge().stats());
             self.work += tick;
             if env.millicores(self.me).is_some() {
-                aggregator.worked(tick);
+                aggregator.handle(self.charged_tick, AggregatorInput::Worked(tick));
             }
         }
         std::mem::take(&mut self.work)
@@ -179,7 +183,6 @@ impl Instance {
         let mut wake = self.member.next_wake();
         if let Some(own) = &self.aggregator {
             wake = wake.min(own.0.next_wake());
-            wake = wake.min(own.1.next_observation().unwrap_or(wake));
         }
         if let Some(due) = self.checks.as_ref().and_then(SelfChecks::next_wake) {
             wake = wake.min(due);
@@ -210,7 +213,7 @@ impl Instance {
             }
             ProcessEvent::SeedsChanged => {
                 let seeds = MeshInput::Seeds(io.env.seeds());
-                self.feed(io, Input::Mesh(seeds));
+                self.feed(io, MemberInput::Mesh(seeds));
             }
             ProcessEvent::PortChecked {
                 purpose,
@@ -222,13 +225,13 @@ impl Instance {
                 }
                 match purpose {
                     CheckPurpose::Verifier(token) => {
-                        self.feed(io, Input::Checked { token, answer })
+                        self.feed(io, MemberInput::Checked { token, answer })
                     }
                     CheckPurpose::SelfCheck => self.finish_self_check(io, answer),
                 }
             }
             ProcessEvent::ProofFailed => {
-                self.feed_proof(io.env, proof::Input::Checked { passed: false });
+                self.feed_proof(io.env, ProofInput::Checked { passed: false });
                 self.drain(io);
             }
             ProcessEvent::ProvenOff { node, read_at } => self.prove_off(io, &node, read_at),
@@ -240,26 +243,27 @@ impl Instance {
     pub(super) fn fire_timers(&mut self, io: &mut Io<'_>) {
         let now = self.clock.local(io.env.now());
         if self.member.next_wake() <= now {
-            self.member.handle(now, Input::Wake);
+            self.member.handle(now, MemberInput::Wake);
         }
         if let Some((aggregator, client)) = self.aggregator.as_deref_mut()
             && aggregator.next_wake() <= now
         {
-            aggregator.set_lease_holder(client.lease_holder());
-            aggregator.record_delay(now, self.member.mesh().delay().recent());
-            aggregator.handle(now, aggregator::Input::Wake);
+            aggregator.handle(
+                now,
+                AggregatorInput::LeaseHolder(client.lease_holder().to_owned()),
+            );
+            self.feed_aggregator(io.env, AggregatorInput::Wake);
         }
         if let Some(checks) = &mut self.checks
             && checks.next_wake().is_some_and(|due| due <= now)
         {
-            checks.handle(now, checks::Input::Wake);
+            checks.handle(now, SelfCheckInput::Wake);
         }
-        self.proof.handle(now, proof::Input::Wake);
+        self.proof.handle(now, ProofInput::Wake);
         self.drain(io);
         self.apply_settings(io);
-        if let Some((aggregator, client)) = self.aggregator.as_deref_mut() {
-            client.confirm_pods(io.env, aggregator.judge());
-            client.observe_absent_nodes(io.env, aggregator);
+        if let Some(client) = self.client() {
+            client.tick_pods(io.env);
         }
     }
 
@@ -267,39 +271,39 @@ impl Instance {
     pub(super) fn wake_if_late(&mut self, io: &mut Io<'_>) {
         let now = self.clock.local(io.env.now());
         if self.aggregator().is_some_and(|it| it.is_late(now)) {
-            self.feed_aggregator(io.env, aggregator::Input::Wake);
+            self.feed_aggregator(io.env, AggregatorInput::Wake);
             self.drain(io);
         }
     }
 
     /// Gives the member role an input, and carries out everything that follows from it.
-    fn feed(&mut self, io: &mut Io<'_>, input: Input) {
+    fn feed(&mut self, io: &mut Io<'_>, input: MemberInput) {
         self.member.handle(self.clock.local(io.env.now()), input);
         self.drain(io);
     }
 
-    fn feed_aggregator(&mut self, env: &Env, input: aggregator::Input) {
+    fn feed_aggregator(&mut self, env: &Env, input: AggregatorInput) {
         let now = self.clock.local(env.now());
         let late = self.member.mesh().delay().recent();
         if let Some(aggregator) = self.aggregator() {
-            aggregator.record_delay(now, late);
+            aggregator.handle(now, AggregatorInput::MemberDelay(late));
             aggregator.handle(now, input);
         }
     }
 
-    fn feed_checks(&mut self, env: &Env, input: checks::Input) {
+    fn feed_checks(&mut self, env: &Env, input: SelfCheckInput) {
         if let Some(checks) = &mut self.checks {
             checks.handle(self.clock.local(env.now()), input);
         }
     }
 
-    fn feed_proof(&mut self, env: &Env, input: proof::Input) {
+    fn feed_proof(&mut self, env: &Env, input: ProofInput) {
         self.proof.handle(self.clock.local(env.now()), input);
     }
 
     fn run_endpoint(&mut self, io: &mut Io<'_>, mut upcall: Option<Upcall>) {
         while let Some(Upcall { input, rest }) = upcall {
-            self.feed(io, Input::Mesh(input));
+            self.feed(io, MemberInput::Mesh(input));
             upcall = rest.and_then(|rest| io.links.endpoint(self.me).resume(io.env, rest));
         }
     }
@@ -308,46 +312,21 @@ impl Instance {
         while let Some(client) = self.client()
             && let Some(input) = client.next_input(io.env, io.api, &mut work)
         {
-            let node = match &input {
-                swimlet_verdict::Input::Node(seen) => Some(seen.node.clone()),
-                _ => None,
-            };
-            let rerouted = input.rerouted_node().cloned();
-            self.feed_aggregator(io.env, aggregator::Input::Edge(input));
-            if let Some(name) = rerouted {
-                self.copy_routes(io.env, &name);
-            }
-            self.drain(io);
-            if let Some(node) = node {
-                self.copy_policy(io, &node);
-            }
-        }
-        if let Some((aggregator, client)) = self.aggregator.as_deref_mut() {
-            aggregator.set_request_backlog(client.has_request_backlog());
-            client.report_agents(io.env, aggregator.judge());
-            let grace = io.env.topology().in_tree_grace.duration();
-            aggregator.set_in_tree_grace((!grace.is_zero()).then_some(grace));
-        }
-        while let Some((aggregator, client)) = self.aggregator.as_deref_mut()
-            && let Some(node) = client.take_failed_node_request()
-        {
-            aggregator.fail_node_request(&node);
+            self.feed_judge(io, input);
         }
     }
 
-    fn copy_routes(&mut self, env: &Env, node: &NodeName) {
-        if let Some((aggregator, client)) = self.aggregator.as_deref_mut()
-            && let Some(routes) = client.routes(node)
-        {
-            aggregator.set_routes(self.clock.local(env.now()), node, routes);
-        }
+    /// Gives the judge an input, and carries out everything that follows from it.
+    fn feed_judge(&mut self, io: &mut Io<'_>, input: swimlet_judge::Input) {
+        self.feed_aggregator(io.env, AggregatorInput::Client(input));
+        self.drain(io);
     }
 
     fn accuse_everyone(&mut self, io: &mut Io<'_>) {
         for frame in liar::accusations(io.env.members.key(self.me), self.mesh()) {
             for aggregator in io.env.members.aggregators().to_vec() {
                 let (to, frame) = (io.env.members.key(aggregator), frame.clone());
-                self.feed(io, Input::Send { to, frame });
+                self.feed(io, MemberInput::Send { to, frame });
             }
         }
         io.env
@@ -362,18 +341,8 @@ impl Instance {
         loop {
             if let Some(output) = self.member.poll() {
                 self.member_output(io, output);
-            } else if let Some((aggregator, client)) = self.aggregator.as_deref_mut()
-                && aggregator.take_silent_api_host().is_some()
-            {
-                let work = client.leave_api_server(io.env);
-                self.run_client(io, work);
             } else if let Some(output) = self.aggregator().and_then(Aggregator::poll) {
                 self.aggregator_output(io, output);
-            } else if let Some((aggregator, client)) = self.aggregator.as_deref_mut()
-                && client.has_room_for_node_request()
-                && let Some(node) = aggregator.take_node_request()
-            {
-                client.request_through_node(io.env, io.api, node);
             } else if let Some(output) = self.checks.as_mut().and_then(SelfChecks::poll) {
                 self.checks_output(io, output);
             } else if let Some(output) = self.proof.poll() {
@@ -384,44 +353,44 @@ impl Instance {
         }
     }
 
-    fn member_output(&mut self, io: &mut Io<'_>, output: Output) {
+    fn member_output(&mut self, io: &mut Io<'_>, output: MemberOutput) {
         self.work += costs::of_output(&output);
         let endpoint = io.links.endpoint(self.me);
         match output {
-            Output::Send { to, frame } => self.send(io, to, frame),
-            Output::Dial { peer, addresses } => {
+            MemberOutput::Send { to, frame } => self.send(io, to, frame),
+            MemberOutput::Dial { peer, addresses } => {
                 let upcall = endpoint.dial(io.env, peer, addresses);
                 self.run_endpoint(io, upcall);
             }
-            Output::Join { address, request } => {
+            MemberOutput::Join { address, request } => {
                 let upcall = io.links.join(io.env, self.me, address, request);
                 self.run_endpoint(io, upcall);
             }
-            Output::Close { peer } => {
+            MemberOutput::Close { peer } => {
                 if let Some(peer) = io.env.members.find(peer) {
                     endpoint.close(io.env, peer, Duration::ZERO);
                 }
             }
-            Output::Sync { to, request } => {
+            MemberOutput::Sync { to, request } => {
                 if let Some(to) = io.env.members.find(to) {
                     endpoint.sync(io.env, to, request);
                 }
             }
-            Output::SyncReply { token, parts } => endpoint.respond(io.env, token, parts),
-            Output::CheckPort {
+            MemberOutput::SyncReply { token, parts } => endpoint.respond(io.env, token, parts),
+            MemberOutput::CheckPort {
                 token,
                 port,
                 node,
                 limit,
             } => self.check_port(io, CheckPurpose::Verifier(token), port, node, limit),
-            Output::Event(MemberEvent::ProofRequested { by }) => {
-                self.feed_proof(io.env, proof::Input::Requested { by });
+            MemberOutput::Event(MemberEvent::ProofRequested { by }) => {
+                self.feed_proof(io.env, ProofInput::Requested { by });
             }
-            Output::Event(event) => {
+            MemberOutput::Event(event) => {
                 if let MemberEvent::Mesh(event) = &event {
                     record(io.env, self.me, event);
                 }
-                self.feed_aggregator(io.env, aggregator::Input::Member(event));
+                self.feed_aggregator(io.env, AggregatorInput::Member(event));
             }
         }
     }
@@ -435,47 +404,47 @@ impl Instance {
         }
     }
 
-    fn aggregator_output(&mut self, io: &mut Io<'_>, output: aggregator::Output) {
-        if let aggregator::Output::Member(input) = output {
+    fn aggregator_output(&mut self, io: &mut Io<'_>, output: AggregatorOutput) {
+        if let AggregatorOutput::Member(input) = output {
             self.feed(io, input);
-        } else if let Some((aggregator, client)) = self.aggregator.as_deref_mut() {
-            if let aggregator::Output::Decide(decision) = &output {
-                client.observe(io.env, aggregator, &decision.node);
-            }
-            let work = client.handle_output(io.env, io.api, aggregator.judge(), output);
+        } else if let Some(client) = self.client() {
+            let work = client.handle_output(io.env, io.api, output);
             self.run_client(io, work);
         }
     }
 
-    fn checks_output(&mut self, io: &mut Io<'_>, output: checks::Output) {
+    fn checks_output(&mut self, io: &mut Io<'_>, output: SelfCheckOutput) {
         let host = io.env.members.host(self.me);
         match output {
-            checks::Output::Report(report) => {
-                self.feed(io, Input::Mesh(MeshInput::SelfReport(report)));
+            SelfCheckOutput::Report(report) => {
+                self.feed(io, MemberInput::Mesh(MeshInput::SelfReport(report)));
             }
-            checks::Output::Look => {
+            SelfCheckOutput::Look => {
                 let address = SocketAddr::new(io.env.hosts.address(host), KUBELET_PORT);
                 let name = Some(io.env.hosts.name(host).clone());
-                self.check_port(io, CheckPurpose::SelfCheck, address, name, checks::TIMEOUT);
+                self.check_port(
+                    io,
+                    CheckPurpose::SelfCheck,
+                    address,
+                    name,
+                    SELF_CHECK_TIMEOUT,
+                );
             }
-            checks::Output::Glance { api } => {
+            SelfCheckOutput::Glance { api } => {
                 let healthz = io.kubelets.healthz(io.env, host);
                 let api = api.then(|| self.connects_to_api(io));
-                self.feed_checks(io.env, checks::Input::Glanced { healthz, api });
+                self.feed_checks(io.env, SelfCheckInput::Glanced { healthz, api });
             }
         }
     }
 
-    fn proof_output(&mut self, io: &mut Io<'_>, output: proof::Output) {
+    fn proof_output(&mut self, io: &mut Io<'_>, output: ProofOutput) {
         let host = io.env.members.host(self.me);
         match output {
-            proof::Output::Member(input) => self.feed(io, input),
-            proof::Output::Check => {
-                match io
-                    .kubelets
-                    .check_proof(io.env, io.api, host, proof::TIMEOUT)
-                {
-                    Ok(()) => self.feed_proof(io.env, proof::Input::Checked { passed: true }),
+            ProofOutput::Member(input) => self.feed(io, input),
+            ProofOutput::Check => {
+                match io.kubelets.check_proof(io.env, io.api, host, PROOF_TIMEOUT) {
+                    Ok(()) => self.feed_proof(io.env, ProofInput::Checked { passed: true }),
                     Err(after) => io.env.set_timer(self.me, after, ProcessEvent::ProofFailed),
                 }
             }
@@ -504,12 +473,12 @@ impl Instance {
 
     /// Completes an agent's check of its own node, once the kubelet's port has been checked.
     fn finish_self_check(&mut self, io: &mut Io<'_>, port: PortAnswer) {
-        let result = checks::Looked {
+        let result = Looked {
             healthz: io.kubelets.healthz(io.env, io.env.members.host(self.me)),
             port,
             api: Some(self.connects_to_api(io)),
         };
-        self.feed_checks(io.env, checks::Input::Looked(result));
+        self.feed_checks(io.env, SelfCheckInput::Looked(result));
         self.drain(io);
     }
 
@@ -519,7 +488,7 @@ impl Instance {
         // A stalled host connects if its packets flowed at some time within the timeout.
         let history = io.env.truth.history(host);
         let flowed = last_held(history, now, Duration::ZERO, |truth| !truth.sick);
-        let connects = flowed.is_some_and(|at| now.since(at) < checks::TIMEOUT);
+        let connects = flowed.is_some_and(|at| now.since(at) < SELF_CHECK_TIMEOUT);
         connects && io.api.is_reachable(io.env, host)
     }
 }

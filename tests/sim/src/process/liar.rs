@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use swimlet_mesh::Mesh;
-use swimlet_protocol::frame::{
-    AgentAnswer, Answer, Claim, Finding, PortAnswer, ProbeOutcome, ProbeReport,
+use swimlet_protocol::{
+    AgentAnswer, Answer, Bounded, Claim, Finding, Frame, MemberKey, PortAnswer, ProbeOutcome,
+    ProbeReport, Role,
 };
-use swimlet_protocol::{Bounded, Frame, MemberKey, Role};
 
 /// How often a liar accuses every agent.
 pub(super) const ACCUSE_EVERY: Duration = Duration::from_secs(1);

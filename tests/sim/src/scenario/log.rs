@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use swimlet_checker::Tally;
+use swimlet_judge::{Notice, Verdict};
 use swimlet_protocol::{Moment, NodeName};
-use swimlet_verdict::{Notice, Verdict};
 
 use super::outcome::{Summary, WriteSeen};
 use super::{Of, Scenario};
 use crate::record::{MemberId, NodeId};
-use crate::units::Span;
 use crate::world::World;
+use swimlet_scenario::Span;
 
 /// Everything about a run that expectations are checked against.
 #[derive(Debug, Default)]

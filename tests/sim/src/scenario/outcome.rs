@@ -8,7 +8,7 @@ use swimlet_checker::Tally;
 
 use crate::invariants::Name;
 use crate::record::{Counters, MemberId, NodeId};
-use crate::units::Span;
+use swimlet_scenario::Span;
 
 /// The result of running a scenario with one seed.
 #[derive(Clone, Debug, Serialize)]

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swimlet_checker::Bounds;
+use swimlet_judge::{ReadyStatus, Verdict};
 use swimlet_protocol::{MemberState, Moment};
-use swimlet_verdict::{ReadyStatus, Verdict};
 
 use super::log::{Log, since};
 use super::outcome::{Failure, Outcome};
@@ -14,10 +14,9 @@ use super::{Expect, Of, Scenario, ScenarioFile, verify};
 use crate::invariants::{INNOCENT_FOR, Invariants, is_host_healthy};
 use crate::record::{FaultId, MemberId, NodeId, Reach, Record, What};
 
-use crate::topology::TopologyError;
 use crate::truth::held_throughout;
-use crate::units::Span;
 use crate::world::World;
+use swimlet_scenario::{Span, TopologyError};
 
 /// The interval between checks of the world's state.
 const STEP: Duration = Duration::from_secs(1);
@@ -59,7 +58,7 @@ pub fn run_with(
 ///
 /// # Errors
 /// If the topology is invalid.
-pub fn run_with_bounds(
+fn run_with_bounds(
     scenario: &Scenario,
     seed: u64,
     show: impl FnMut(&Record),
@@ -165,9 +164,7 @@ impl<'a> Run<'a> {
                 .run_until(until.since(self.world.now()), |world| {
                     let records = world.records();
                     let first = seen.replace(records.len());
-                    let is_mark = |record: &Record| {
-                        matches!(record.what, What::Written { .. } | What::PodsMarked { .. })
-                    };
+                    let is_mark = |record: &Record| record.what.marked_node().is_some();
                     records[first..].iter().any(is_mark)
                 });
             self.process_records(show);

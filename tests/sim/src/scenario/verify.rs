@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use swimlet_judge::Verdict;
 use swimlet_protocol::Moment;
-use swimlet_verdict::Verdict;
 
 use super::log::{Log, since, subject};
 use super::outcome::Failure;
 use super::{Expect, NoticeKind, Of, Scenario, VerdictName};
 use crate::record::{MemberId, NodeId};
-use crate::units::Span;
 use crate::world::World;
+use swimlet_scenario::Span;
 
 /// The most details listed for one failed expectation. A large cluster can have thousands.
 const LISTED_MAX: usize = 8;
@@ -230,7 +230,15 @@ impl Verifier<'_> {
 
     fn verify_no_other_pods_were_marked(&mut self) {
         let expects = self.scenario.expects.iter();
-        let expects = expects.filter(|it| matches!(it, Expect::PodsMarked { .. }));
+        let expects = expects.filter(|it| {
+            matches!(
+                it,
+                Expect::PodsMarked { .. }
+                    | Expect::Written { .. }
+                    | Expect::MayBeWritten { .. }
+                    | Expect::WrittenAtMost { .. }
+            )
+        });
         let expected: BTreeSet<_> = expects
             .filter_map(Expect::of)
             .flat_map(|of| self.nodes(of))
@@ -321,7 +329,7 @@ impl Verifier<'_> {
             .filter_map(|node| self.world.member_view(self.world.agent_of(node)?))
             .map(|view| view.name)
             .collect();
-        let is_match = |(at, notice): &(Moment, swimlet_verdict::Notice)| {
+        let is_match = |(at, notice): &(Moment, swimlet_judge::Notice)| {
             (from..=until).contains(at)
                 && kind.is(notice)
                 && subject(notice).is_none_or(|node| names.contains(node))

@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
+use swimlet_judge::{ReadyStatus, Rule, Verdict};
 use swimlet_protocol::{MemberState, Moment};
-use swimlet_verdict::{ReadyStatus, Rule, Verdict};
 
 use super::World;
 use crate::invariants::{Facts, NodeFacts};
-use crate::record::{MemberId, NodeId, Truth};
-use crate::topology::Topology;
-use crate::units::Ppm;
+use crate::record::{MemberId, NodeId, PodChange, Truth};
+use swimlet_scenario::{Ppm, Topology};
 
 impl Facts for World {
     fn now(&self) -> Moment {
@@ -150,16 +149,12 @@ impl Facts for World {
         self.api.store().announces_shutdown(node)
     }
 
-    fn pod_patches(&self) -> &[(Moment, NodeId)] {
-        self.api.workloads.patches()
-    }
-
-    fn pod_restores(&self) -> &[(Moment, NodeId)] {
-        self.api.workloads.restores()
+    fn pod_changes(&self) -> &[PodChange] {
+        self.api.pod_changes()
     }
 
     fn has_pending_pods(&self, node: NodeId) -> bool {
-        self.ready(node).is_some_and(|ready| ready.ours) && self.api.workloads.ready(node) > 0
+        self.ready(node).is_some_and(|ready| ready.ours) && self.api.ready_pods(node).count() > 0
     }
 
     fn datagrams_sent(&self) -> u64 {

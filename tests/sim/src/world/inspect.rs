@@ -1,12 +1,12 @@
 //! Read-only views of a world, for scenarios, measurements and tests.
 
+use swimlet_judge::{Judge, ReadyCondition, Standing};
 use swimlet_mesh::Mesh;
 use swimlet_protocol::{MemberState, Moment, NodeName, Role};
-use swimlet_verdict::{Judge, ReadyCondition, Standing};
 
 use super::World;
 use crate::record::{Counters, MemberId, MemberView, NodeId, Record, Traffic, Truth};
-use crate::topology::{Network, Topology};
+use swimlet_scenario::{Network, Topology};
 
 impl World {
     /// Returns the current simulated time.

@@ -11,7 +11,7 @@ use crate::event::Event;
 use crate::machines::Machines;
 use crate::process::Processes;
 use crate::record::{NodeId, What};
-use crate::topology::Start;
+use swimlet_scenario::Start;
 
 /// Members that are given the member table start within one probe period.
 const PRELOADED_WITHIN: Duration = Duration::from_secs(1);

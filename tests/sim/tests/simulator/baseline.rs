@@ -2,9 +2,8 @@ use std::collections::BTreeSet;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use swimlet_sim::baseline::Baseline;
-use swimlet_sim::record::NodeId;
-use swimlet_sim::topology::Network;
+use swimlet_scenario::Network;
+use swimlet_sim::{Baseline, NodeId};
 
 fn cluster(nodes: u32, seed: u64) -> Baseline {
     let nodes = NonZeroU32::new(nodes).unwrap();

@@ -2,10 +2,7 @@
 
 use std::time::Duration;
 
-use swimlet_sim::measure::{Times, detection};
-use swimlet_sim::record::{NodeId, What};
-use swimlet_sim::scenario::{parse, run_with};
-use swimlet_sim::{Profile, Span};
+use swimlet_sim::{NodeId, Profile, Span, Times, What, detection, parse_scenario, run_with};
 
 const SLOW_LEASES: Span = Span::from_secs(480);
 
@@ -13,13 +10,13 @@ const SLOW_LEASES: Span = Span::from_secs(480);
 fn times_to_mark(name: &str, lease: Span, seeds: u64, start: fn(&What) -> bool) -> Vec<Duration> {
     let path = format!("{}/scenarios/{name}.toml", env!("CARGO_MANIFEST_DIR"));
     let text = std::fs::read_to_string(path).unwrap();
-    let scenario = parse(&text).unwrap().with_lease(lease);
+    let scenario = parse_scenario(&text).unwrap().with_lease(lease);
     let time = |seed| {
         let (mut started, mut took) = (None, None);
         let outcome = run_with(&scenario, seed, |record| {
             if start(&record.what) {
                 started = Some(record.at);
-            } else if matches!(record.what, What::Written { .. }) {
+            } else if record.what.marked_node().is_some() {
                 took = took.or(started.map(|started| record.at.since(started)));
             }
         });
@@ -77,17 +74,18 @@ fn in_small_clusters_99_percent_of_crashes_are_marked_within_7_s() {
     }
 }
 
-/// Exploration found these late. Each needs its own seed, which a scenario file cannot name. The
+/// Exploration found these late or early. Each needs its own seed, which a scenario file cannot name. The
 /// invariants check the time, but would also pass if the fault merely ended first.
 #[test]
 fn failures_among_overlapping_faults_are_marked_within_their_bound() {
     for (seed, text, failed) in [
+        (170_248, include_str!("explored/170248.toml"), NodeId(40)),
         (9_002_083, include_str!("explored/9002083.toml"), NodeId(0)),
         (9_004_014, include_str!("explored/9004014.toml"), NodeId(7)),
         (9_004_476, include_str!("explored/9004476.toml"), NodeId(15)),
     ] {
         let mut is_marked = false;
-        let outcome = run_with(&parse(text).unwrap(), seed, |record| {
+        let outcome = run_with(&parse_scenario(text).unwrap(), seed, |record| {
             is_marked |= matches!(record.what, What::Written { node, .. } if node == failed);
         });
         assert!(outcome.unwrap().holds() && is_marked, "seed {seed}");

@@ -1,7 +1,7 @@
-use swimlet_sim::explore::{generate, shrink};
-use swimlet_sim::fault::Fault;
-use swimlet_sim::invariants::Name;
-use swimlet_sim::scenario::{Scenario, parse};
+use swimlet_scenario::Fault;
+use swimlet_sim::{
+    Name, Scenario, ScenarioFile, generate, known_limit, parse_scenario, run_file, shrink,
+};
 
 #[test]
 fn generated_scenarios_are_deterministic_round_trip_and_cover_every_fault() {
@@ -10,9 +10,10 @@ fn generated_scenarios_are_deterministic_round_trip_and_cover_every_fault() {
         let scenario = generate(seed);
         assert_eq!(scenario, generate(seed));
         let text = scenario.to_toml().unwrap();
-        let read = parse(&text).unwrap_or_else(|error| panic!("seed {seed}: {error}\n{text}"));
+        let read =
+            parse_scenario(&text).unwrap_or_else(|error| panic!("seed {seed}: {error}\n{text}"));
         assert_eq!(read, scenario, "{text}");
-        let kind = |event: &swimlet_sim::scenario::Event| {
+        let kind = |event: &swimlet_sim::FaultEvent| {
             let text = format!("{:?}", event.what);
             text.split([' ', '{']).next().map(str::to_owned)
         };
@@ -23,10 +24,20 @@ fn generated_scenarios_are_deterministic_round_trip_and_cover_every_fault() {
 }
 
 #[test]
+fn most_schedules_have_the_default_node_mark_delay_and_some_have_none() {
+    let count = |seconds| {
+        let delays = (0..200).map(|seed| generate(seed).topology.node_mark_delay);
+        delays
+            .filter(|it| it.duration().as_secs() == seconds)
+            .count()
+    };
+    assert!(count(40) > 100 && count(0) > 20);
+}
+
+#[test]
 fn shrinking_removes_irrelevant_faults_and_nodes() {
     let violates = |scenario: &Scenario| {
-        let crash =
-            |event: &swimlet_sim::scenario::Event| matches!(event.what, Fault::Crash { .. });
+        let crash = |event: &swimlet_sim::FaultEvent| matches!(event.what, Fault::Crash { .. });
         let crashes = scenario.faults.iter().any(crash);
         (crashes && scenario.topology.nodes >= 3).then_some(Name::NotLater)
     };
@@ -36,5 +47,36 @@ fn shrinking_removes_irrelevant_faults_and_nodes() {
     let shrunk = shrink(&generate(seed), Name::NotLater, 1_000, violates);
     assert_eq!(shrunk.scenario.faults.len(), 1, "{shrunk:?}");
     assert!(shrunk.scenario.topology.nodes <= 6, "{shrunk:?}");
-    assert!(parse(&shrunk.scenario.to_toml().unwrap()).is_ok());
+    assert!(parse_scenario(&shrunk.scenario.to_toml().unwrap()).is_ok());
+}
+
+/// If no seed violates the invariant any more, remove the limit from the list and the manual.
+#[test]
+fn a_violation_is_a_known_limit_only_if_it_needs_the_limits_cause() {
+    let classify = |settings: &str| {
+        let text = format!(
+            r#"
+            name = "early"
+            shows = "A kubelet with an open request dies, and then the leader changes."
+            lasts = "70s"
+            open = true
+            topology = {{ nodes = 6, zones = 1 }}
+            setting = [{settings}]
+            fault = [
+              {{ at = "5s", what.stop = {{ target = {{ nodes = [4] }}, part = "agent" }} }},
+              {{ at = "30s", what.kubelet = {{ target = {{ nodes = [4] }}, state = "dead" }} }},
+              {{ at = "33s", for = "4s", what.crash = {{ target = "leader_host" }} }},
+            ]"#
+        );
+        let file = ScenarioFile::parse(&text).unwrap();
+        let mut runs = (1..10).map(|seed| (seed, run_file(&file, seed, |_| {}).unwrap().0));
+        let (seed, outcome) = runs.find(|(_, outcome)| !outcome.holds())?;
+        assert_eq!(outcome.first_violation(), Some(Name::NotHasty));
+        Some(known_limit(&file, seed, &outcome).is_some())
+    };
+    let hung_pull = "{ nodes = [4], what.failing_pull = { hangs = true } }";
+    assert_eq!(classify(hung_pull), Some(true));
+    // The list leaves this cause out, because exploration never draws it.
+    let throttled = r#"{ nodes = [4], what = "throttled" }"#;
+    assert_eq!(classify(&format!("{hung_pull}, {throttled}")), Some(false));
 }

@@ -1,10 +1,10 @@
 //! Shows that each safeguard is needed: a scenario passes with it, and fails with the same seeds
 //! without it. Only tests can disable safeguards.
 
-use swimlet_sim::invariants::Name;
-use swimlet_sim::record::{MemberId, What};
-use swimlet_sim::scenario::{Outcome, Scenario, ScenarioFile, parse, run, run_file, run_with};
-use swimlet_sim::{Guard, Span};
+use swimlet_sim::{
+    Guard, MemberId, Name, Outcome, Scenario, ScenarioFile, Span, What, parse_scenario, run,
+    run_file, run_with,
+};
 
 /// With the guard, all of these seeds must pass. Without it, at least one must fail.
 const SEEDS: [u64; 4] = [1, 2, 3, 4];
@@ -24,7 +24,7 @@ fn load_without_echoes(name: &str) -> Scenario {
 }
 
 fn parse_without_echoes(text: &str) -> Scenario {
-    without_echoes(parse(text).unwrap())
+    without_echoes(parse_scenario(text).unwrap())
 }
 
 /// Disables echoes, which would prevent the false positive even without the guard under test.

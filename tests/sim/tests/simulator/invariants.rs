@@ -1,15 +1,17 @@
 //! Tests each invariant with a fake run that violates it and one that does not.
 
+mod pods;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use swimlet_judge::{Rule, Verdict};
 use swimlet_protocol::{MemberState, Moment};
-use swimlet_sim::fault::{Fault, KubeletState, Target};
-use swimlet_sim::invariants::{Facts, Invariants, Name, NodeFacts};
-use swimlet_sim::record::{FaultId, MemberId, NodeId, Reach, Record, Truth, What};
-use swimlet_sim::topology::Topology;
-use swimlet_sim::units::Ppm;
-use swimlet_verdict::{Rule, Verdict};
+use swimlet_scenario::{Fault, KubeletState, Ppm, Span, Target, Topology};
+use swimlet_sim::{
+    Facts, FaultId, Invariants, MemberId, Name, NodeFacts, NodeId, PodChange, Reach, Record, Truth,
+    What,
+};
 
 const HEALTHY: Truth = Truth {
     exists: true,
@@ -49,8 +51,8 @@ struct FakeRun {
     led: bool,
     verdict: (Verdict, Rule),
     has_aggregator: bool,
-    pod_patches: Vec<(Moment, NodeId)>,
-    pod_restores: Vec<(Moment, NodeId)>,
+    pod_changes: Vec<PodChange>,
+    announces_shutdown: bool,
     has_pending_pods: bool,
     datagrams: u64,
 }
@@ -63,6 +65,7 @@ impl Default for FakeRun {
                 nodes: 2,
                 zones: 1,
                 aggregators: 0,
+                node_mark_delay: Span::ZERO,
                 ..Topology::default()
             },
             histories: [vec![(at(0), HEALTHY)], vec![(at(0), HEALTHY)]],
@@ -74,8 +77,8 @@ impl Default for FakeRun {
             led: true,
             verdict: (Verdict::Alive, Rule::AgentAnswers),
             has_aggregator: true,
-            pod_patches: Vec::new(),
-            pod_restores: Vec::new(),
+            pod_changes: Vec::new(),
+            announces_shutdown: false,
             has_pending_pods: false,
             datagrams: 0,
         }
@@ -154,12 +157,12 @@ impl Facts for FakeRun {
         Some(MemberId(node.0))
     }
 
-    fn pod_patches(&self) -> &[(Moment, NodeId)] {
-        &self.pod_patches
+    fn pod_changes(&self) -> &[PodChange] {
+        &self.pod_changes
     }
 
-    fn pod_restores(&self) -> &[(Moment, NodeId)] {
-        &self.pod_restores
+    fn announces_shutdown(&self, _: NodeId) -> bool {
+        self.announces_shutdown
     }
 
     fn has_pending_pods(&self, _: NodeId) -> bool {
@@ -253,11 +256,16 @@ fn a_mark_of_pods_is_checked_like_that_of_a_node() {
 #[test]
 fn a_mark_before_the_node_mark_delay_violates_delayed() {
     let mut facts = crashed();
-    facts.topology.node_mark_delay = swimlet_sim::Span::from_secs(40);
+    facts.topology.node_mark_delay = Topology::default().node_mark_delay;
     facts.now = at(140);
     let mark = |seconds| [record(seconds, mark_event(Verdict::Unreachable, 101))];
     assert_eq!(violated(&facts, &mark(135)), [Name::Delayed]);
     assert_eq!(violated(&facts, &mark(140)), []);
+    facts.announces_shutdown = true;
+    let mut invariants = Invariants::all();
+    invariants.look(&facts);
+    invariants.records(&facts, &mark(135));
+    assert_eq!(invariants.violations(), []);
 }
 
 #[test]
@@ -313,81 +321,6 @@ fn a_mark_during_a_pause_or_hold_violates_obedient() {
     };
     let removed = record(90, What::Removed { node: NODE });
     assert_eq!(violated(&crashed(), &[began(hold), removed, marked]), []);
-}
-
-/// Returns what a run violates from 101 s to 170 s, if `fault` begins first and a pod is patched at `patched`.
-fn violated_by_pods(mut facts: FakeRun, fault: Option<Fault>, patched: Option<u64>) -> Vec<Name> {
-    let mut invariants = Invariants::all();
-    let began = fault.map(|fault| {
-        record(
-            100,
-            What::FaultBegan {
-                id: FaultId(0),
-                fault,
-                nodes: vec![NODE],
-            },
-        )
-    });
-    invariants.records(&facts, began.as_slice());
-    for second in 101..170 {
-        facts.now = at(second);
-        if patched == Some(second) {
-            facts.pod_patches.push((facts.now, NODE));
-        }
-        invariants.look(&facts);
-    }
-    invariants
-        .violations()
-        .iter()
-        .map(|violation| violation.name)
-        .collect()
-}
-
-#[test]
-fn a_patch_of_a_live_or_held_nodes_pod_is_a_violation() {
-    let violated = |facts, fault| violated_by_pods(facts, fault, Some(120));
-    assert_eq!(violated(crashed(), None), []);
-    assert_eq!(violated(FakeRun::default(), None), [Name::NotWrong]);
-    let target = Target::Nodes(vec![0]);
-    for fault in [Fault::Pause, Fault::Hold { target }] {
-        assert_eq!(violated(crashed(), Some(fault)), [Name::Obedient]);
-    }
-}
-
-#[test]
-fn a_restore_on_a_host_that_is_down_or_has_rebooted_is_a_violation() {
-    let frozen = Truth {
-        frozen: true,
-        ..HEALTHY
-    };
-    for (changes, is_wrong) in [
-        (&[(100, frozen), (108, HEALTHY)][..], false),
-        (&[(100, frozen), (108, HEALTHY), (119, POWERED_OFF)], false),
-        (&[(100, frozen), (108, HEALTHY), (110, POWERED_OFF)], true),
-        (&[(100, POWERED_OFF), (108, HEALTHY)], true),
-        (&[(100, frozen)], true),
-    ] {
-        let mut facts = FakeRun {
-            now: at(120),
-            pod_patches: vec![(at(105), NODE)],
-            pod_restores: vec![(at(120), NODE)],
-            ..FakeRun::default()
-        };
-        facts.histories[0].extend(changes.iter().map(|(second, truth)| (at(*second), *truth)));
-        let names = violated(&facts, &[]);
-        assert_eq!(names.contains(&Name::NotWrong), is_wrong, "{changes:?}");
-    }
-}
-
-#[test]
-fn pods_that_do_not_follow_their_node_violate_not_later() {
-    let pending = || FakeRun {
-        has_pending_pods: true,
-        ..crashed()
-    };
-    assert_eq!(violated_by_pods(pending(), None, None), [Name::NotLater]);
-    assert_eq!(violated_by_pods(pending(), None, Some(130)), []);
-    assert_eq!(violated_by_pods(pending(), Some(Fault::Pause), None), []);
 }
 
 #[test]
@@ -531,10 +464,7 @@ fn recorded_violations_are_capped() {
         facts.now = at(seconds) + Duration::from_millis(1);
         invariants.look(&facts);
     }
-    assert_eq!(
-        invariants.violations().len(),
-        swimlet_sim::invariants::VIOLATIONS_MAX
-    );
+    assert_eq!(invariants.violations().len(), swimlet_sim::VIOLATIONS_MAX);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Mass failures with node Leases off, under more delays and sizes than the scenario files have.
 
-use swimlet_sim::scenario::{ScenarioFile, run_file};
+use swimlet_sim::{ScenarioFile, run_file};
 
 /// Each entry is a fault or a setting that begins with the failure.
 const HINDRANCES: [&str; 6] = [

@@ -8,6 +8,7 @@
     reason = "test helpers may panic"
 )]
 
+mod backstop;
 mod baseline;
 mod detection_times;
 mod explore;
@@ -15,6 +16,7 @@ mod guards;
 mod invariants;
 mod leases_off;
 mod measure;
+mod outage;
 mod overload;
 mod pods;
 mod restores;

@@ -1,5 +1,4 @@
-use swimlet_sim::measure::CellCounts;
-use swimlet_sim::measure::{Cell, Times, grid_cell, totals};
+use swimlet_sim::{Cell, CellCounts, Times, grid_cell, grid_totals};
 
 #[test]
 fn percentiles_use_the_nearest_rank() {
@@ -24,10 +23,10 @@ fn stalled_members_cause_no_false_positive_and_far_fewer_false_downs_than_foca()
     };
     let cells = [cell(4, 16_000, 1_000), cell(24, 8_000, 64)];
     let counts = cells.map(|cell| grid_cell(cell).unwrap());
-    let totals = totals(&counts);
+    let totals = grid_totals(&counts);
     assert!(totals.foca.false_at_healthy > 1_000, "{totals:?}");
     assert!(
-        totals.at_healthy_ppm < swimlet_sim::measure::plan::FALSE_DOWNS_AT_HEALTHY_MAX_PPM,
+        totals.at_healthy_ppm < swimlet_sim::FALSE_DOWNS_AT_HEALTHY_MAX_PPM,
         "{totals:?}"
     );
     assert_eq!(totals.ours.false_writes, 0);
@@ -40,7 +39,7 @@ fn grid_ratios_are_computed_from_the_sums_of_all_cells() {
         false_all: all,
         ..CellCounts::default()
     };
-    let totals = totals(&[
+    let totals = grid_totals(&[
         (counts(1, 2), counts(100, 100)),
         (counts(0, 1), counts(0, 200)),
     ]);

@@ -1,9 +1,10 @@
 //! The mesh and the judge with little CPU time. The scenarios named `starved-leader-*` cover a lost zone.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use swimlet_sim::scenario::ScenarioFile;
-use swimlet_sim::{MemberId, What, World};
+use swimlet_protocol::Moment;
+use swimlet_sim::{MemberId, ScenarioFile, World, within_quota};
 
 /// When each test's fault begins.
 const IDLE_FOR: u64 = 20;
@@ -37,12 +38,10 @@ fn sum(world: &World, counter: fn(swimlet_mesh::Stats) -> u64) -> u64 {
     stats.map(counter).sum()
 }
 
+/// The number of nodes whose replicas or Node were marked.
 fn marks(world: &World) -> usize {
-    world
-        .records()
-        .iter()
-        .filter(|record| matches!(record.what, What::Written { .. }))
-        .count()
+    let records = world.records().iter();
+    BTreeSet::from_iter(records.filter_map(|record| record.what.marked_node())).len()
 }
 
 fn assert_recovers_within(world: &mut World, seconds: u64, idle: u64) {
@@ -106,10 +105,11 @@ fn agents_that_share_a_cpu_recover_from_restarting_together() {
 }
 
 #[test]
-fn a_lost_zone_is_marked_within_eight_seconds() {
+fn without_a_delay_a_lost_zone_is_marked_within_eight_seconds() {
     let (mut world, idle) = idle_cluster(
         200,
-        "fault = [{ at = '20s', what.crash = { target = { zone = 1 } } }]",
+        "fault = [{ at = '20s', what.crash = { target = { zone = 1 } } }]\n\
+         setting = [{ what.pool = { node_mark_delay = '0s' } }]",
     );
     let leader = world.leader().unwrap();
     let before = world.cpu_time(leader);
@@ -119,4 +119,15 @@ fn a_lost_zone_is_marked_within_eight_seconds() {
     println!(
         "{per_node:?} of the leader's CPU for each dead node; {peak} datagrams a second, against {idle}"
     );
+}
+
+/// Scenario 3 starves agents with this quota.
+#[test]
+fn work_beyond_a_quota_moves_to_the_next_periods() {
+    let done = |start, work| {
+        within_quota(Moment::from_micros(start), Duration::from_micros(work), 50).as_micros()
+    };
+    assert_eq!(done(1_004_000, 999), 1_004_999);
+    assert_eq!(done(1_004_000, 1_000), 1_100_000);
+    assert_eq!(done(1_050_000, 12_000), 1_302_000);
 }

@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use swimlet_sim::fault::{Return, Target};
-use swimlet_sim::invariants::Facts;
-use swimlet_sim::record::NodeId;
-use swimlet_sim::{Fault, Network, Span, Topology, World};
-use swimlet_verdict::ReadyStatus;
+use swimlet_judge::ReadyStatus;
+use swimlet_scenario::{Return, Target};
+use swimlet_sim::{Fault, Network, NodeId, PodWrite, Span, Topology, World};
+
+use crate::outage::{PODS, REPLICAS, changes};
 
 const NODE: NodeId = NodeId(6);
-const PODS: usize = 3;
 
 const fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
@@ -35,8 +34,8 @@ fn settled(topology: Topology) -> World {
 }
 
 fn patched(world: &World) -> usize {
-    let patches = world.pod_patches().iter();
-    patches.filter(|(_, node)| *node == NODE).count()
+    let changes = changes(world, NODE);
+    changes.filter(|(_, it)| it.write == PodWrite::Mark).count()
 }
 
 fn is_unknown(world: &World) -> bool {
@@ -45,11 +44,26 @@ fn is_unknown(world: &World) -> bool {
 
 /// A cluster whose leader has just marked a crashed Node, and none of its pods.
 fn just_marked() -> World {
-    let mut world = settled(Topology::default());
+    let mut world = settled(Topology {
+        node_mark_delay: Span::ZERO,
+        ..Topology::default()
+    });
     world.inject(crash(target()));
     assert!(world.run_until(secs(20), is_unknown));
     assert_eq!(patched(&world), 0);
     world
+}
+
+#[test]
+fn replicas_are_marked_after_3_s_and_the_other_pods_with_their_node() {
+    let mut world = settled(Topology::default());
+    world.inject(crash(target()));
+    world.run_for(secs(4));
+    assert_eq!(patched(&world), REPLICAS);
+    assert!(world.run_until(secs(41), is_unknown));
+    assert_eq!(patched(&world), REPLICAS);
+    world.run_for(secs(1));
+    assert_eq!(patched(&world), PODS);
 }
 
 /// Kubernetes marks no pods when it turns `Ready=False` into Unknown.

@@ -1,7 +1,5 @@
-use swimlet_sim::fault::{Fault, Target};
-use swimlet_sim::record::NodeId;
-use swimlet_sim::scenario::{Expect, Of, Scenario, parse};
-use swimlet_sim::units::Span;
+use swimlet_scenario::{Fault, Span, Target};
+use swimlet_sim::{Expect, NodeId, Of, Scenario, parse_scenario};
 
 const VALID: &str = r#"
 name = "good"
@@ -32,13 +30,13 @@ may_be_written = { of = [4, 5] }
 "#;
 
 fn error(text: &str) -> String {
-    parse(text).unwrap_err().to_string()
+    parse_scenario(text).unwrap_err().to_string()
 }
 
 /// The format is the one that docs/simulator.md describes.
 #[test]
 fn a_valid_file_parses_and_round_trips() {
-    let scenario = parse(VALID).unwrap();
+    let scenario = parse_scenario(VALID).unwrap();
     assert_eq!(scenario.faults[0].lasts, Some(Span::from_secs(20)));
     assert_eq!(
         scenario.faults[0].what.target(),
@@ -51,7 +49,7 @@ fn a_valid_file_parses_and_round_trips() {
     let listed = Of::Nodes(vec![NodeId(4), NodeId(5)]);
     assert!(matches!(&scenario.expects[2], Expect::MayBeWritten { of, .. } if *of == listed));
     let written = scenario.to_toml().unwrap();
-    assert_eq!(parse(&written).unwrap(), scenario, "{written}");
+    assert_eq!(parse_scenario(&written).unwrap(), scenario, "{written}");
 }
 
 #[test]
@@ -117,7 +115,7 @@ fn an_invalid_value_is_rejected_with_its_location() {
 fn an_unmet_expectation_fails_the_run() {
     let quiet = |expects: &str| -> Scenario {
         let head = "name = \"quiet\"\nshows = \"Nothing happens.\"\nlasts = \"20s\"\n[topology]\nnodes = 5\n[[fault]]\nname = \"hold\"\nat = \"1s\"\nwhat.hold = { target = { nodes = [3] } }\n[[expect]]\n";
-        parse(&format!("{head}{expects}")).unwrap()
+        parse_scenario(&format!("{head}{expects}")).unwrap()
     };
     for expects in [
         "written = { of = \"hold\", within = \"5s\" }",
@@ -128,7 +126,7 @@ fn an_unmet_expectation_fails_the_run() {
         "suspended = { of = \"hold\" }",
         "traffic_at_most = { datagrams_per_s = 0, bytes_per_s = 0 }",
     ] {
-        let outcome = swimlet_sim::scenario::run(&quiet(expects), 1).unwrap();
+        let outcome = swimlet_sim::run(&quiet(expects), 1).unwrap();
         assert_eq!(
             outcome.failures.len(),
             1 + usize::from(expects.contains("traffic")),
@@ -150,10 +148,8 @@ fn a_run_fails_if_it_ends_before_a_failed_node_is_due_to_be_marked() {
             expect = [{{ may_be_written = {{ of = "dead" }} }}]
             "#
         );
-        let file = swimlet_sim::scenario::ScenarioFile::parse(&text).unwrap();
-        swimlet_sim::scenario::run(&file.scenario, 1)
-            .unwrap()
-            .failures
+        let file = swimlet_sim::ScenarioFile::parse(&text).unwrap();
+        swimlet_sim::run(&file.scenario, 1).unwrap().failures
     };
     assert!(failures("30s")[0].text.contains("node 4"));
     assert_eq!(failures("100s"), []);

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use swimlet_sim::explore::{generate, generate_file, shrink_file};
-use swimlet_sim::invariants::{Invariants, Name};
-use swimlet_sim::scenario::{Feature, ScenarioFile};
-use swimlet_sim::{Span, World};
+use swimlet_sim::{
+    Feature, Invariants, Name, ScenarioFile, Span, World, generate, generate_file, shrink_file,
+};
 
 use crate::guards::load_file;
 
@@ -85,9 +84,9 @@ fn shrinking_keeps_only_the_setting_that_matters_in_a_valid_file() {
 fn an_error_in_a_file_with_settings_names_its_place() {
     let valid = include_str!("../../scenarios/pool-limit.toml");
     for (from, to, expected) in [
-        ("max_marked", "limit", "line 11"),
+        ("max_marked", "limit", "line 12"),
         ("seeds", "seed", "line 4"),
-        ("[[setting]]", "[[settings]]", "line 9"),
+        ("[[setting]]", "[[settings]]", "line 10"),
         ("[6, 7, 8]", "[12]", "[[setting]] 1: node 12"),
         ("nodes = [6, 7, 8]", "at = \"1h\"", "[[setting]] 1: at = 1h"),
     ] {

@@ -2,21 +2,21 @@
 
 use std::time::Duration;
 
-use swimlet_mesh::constants::GOSSIP_INTERVAL;
+use swimlet_judge::{ReadyStatus, Verdict};
+use swimlet_mesh::GOSSIP_INTERVAL;
 use swimlet_protocol::Moment;
-use swimlet_sim::fault::{Block, Port, Return, Target};
-use swimlet_sim::record::{MemberId, NodeId, What};
-use swimlet_sim::units::Ppm;
-use swimlet_sim::{Fault, Network, Span, Topology, World};
-use swimlet_verdict::{ReadyStatus, Verdict};
+use swimlet_scenario::{Block, Port, Ppm, Return, Target};
+use swimlet_sim::{Fault, MemberId, Network, NodeId, Span, Topology, What, World};
 
 const fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
+/// A cluster without a node mark delay.
 fn formed(nodes: u32, seed: u64) -> World {
     let topology = Topology {
         nodes,
+        node_mark_delay: Span::ZERO,
         ..Topology::default()
     };
     World::new(&topology, &Network::default(), seed).unwrap()
@@ -129,7 +129,7 @@ fn a_rebooted_node_becomes_ready_and_is_marked_again_after_a_second_crash() {
 fn a_seed_reproduces_its_run_and_the_golden_trace_hash() {
     /// Update this when the behaviour of the mesh or the judge changes. If it differs without such
     /// a change, the simulator is not deterministic across machines.
-    const TRACE: u64 = 0xeea8_466e_4b5b_465b;
+    const TRACE: u64 = 0x6bf0_0084_63d0_934c;
     let run = |seed: u64| {
         let mut world = formed(20, seed);
         world.inject(Fault::Weather {

@@ -1,9 +1,9 @@
 //! Draws one random fault and its target.
 
 use super::Rng;
-use crate::fault::{Block, Fault, KubeletState, Part, Port, Return, Target};
-use crate::topology::Topology;
-use crate::units::{Ppm, Span};
+use swimlet_scenario::{
+    Block, Fault, KubeletState, Part, Port, Ppm, Return, Span, Target, Topology,
+};
 
 pub(super) fn target(rng: &mut Rng, topology: &Topology) -> Target {
     if let Some(focus) = rng.focus {

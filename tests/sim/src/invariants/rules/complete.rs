@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use swimlet_checker::{self as checker, Cluster, Held};
+use swimlet_judge::{Rule, Verdict};
 use swimlet_protocol::Moment;
-use swimlet_verdict::{Rule, Verdict};
 
 use super::{Rules, requests::SLOW};
 use crate::invariants::{Facts, Name, Reporter};

@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use swimlet_checker::{self as checker, GRACE, Held, NodeRequests, RENEWAL};
-use swimlet_verdict::constants::ASK_AGAIN_AFTER;
+use swimlet_judge::ASK_AGAIN_AFTER;
 
 use super::{Interval, Rules, port, runs};
-use crate::fault::{Fault, KubeletState};
 use crate::invariants::Facts;
 use crate::record::{NodeId, Reach, Truth};
-use crate::topology::Topology;
+use swimlet_scenario::{Fault, KubeletState, Topology};
 
 /// With this much delay of the API server or its watches, an echo takes seconds.
 pub(super) const SLOW: Duration = Duration::from_secs(1);

@@ -1,10 +1,10 @@
-//! Passes a scenario's settings to the judge, as the binary's judge task does. Their watches are not
+//! Passes a scenario's settings to the judge, as the Kubernetes client does. Their watches are not
 //! modelled: an aggregator learns of a change at its next timer.
 
 use std::sync::Arc;
 
+use swimlet_judge::{Input, NodeRef};
 use swimlet_protocol::Moment;
-use swimlet_verdict::NodeRef;
 
 use super::{Instance, Io};
 use crate::process::config;
@@ -22,22 +22,11 @@ impl Instance {
         }
         self.settings_applied = active;
         let pods = Arc::new(config::waiting_pods(io.env));
-        aggregator.set_waiting_pods(self.clock.local(now), pods);
         let nodes: Vec<_> = aggregator.nodes().map(|seen| seen.node.clone()).collect();
-        self.drain(io);
-        for node in &nodes {
-            self.copy_policy(io, node);
-        }
-    }
-
-    pub(super) fn copy_policy(&mut self, io: &mut Io<'_>, node: &NodeRef) {
-        let now = self.clock.local(io.env.now());
-        let policy = config::policy(io.env, node);
-        if let Some(aggregator) = self.aggregator()
-            && aggregator.judge().policy(node) != policy.as_ref()
-        {
-            aggregator.set_policy(now, node, policy);
-            self.drain(io);
+        self.feed_judge(io, Input::WaitingPods(pods));
+        for node in nodes {
+            let policy = config::policy(io.env, &node);
+            self.feed_judge(io, Input::Policy { node, policy });
         }
     }
 
@@ -45,10 +34,7 @@ impl Instance {
         if let Some(id) = io.env.hosts.named(&node.name) {
             io.env.truth.note_proof(id, read_at);
         }
-        let (now, read_at) = (self.clock.local(io.env.now()), self.clock.local(read_at));
-        if let Some(aggregator) = self.aggregator() {
-            aggregator.prove_off(now, node, read_at);
-            self.drain(io);
-        }
+        let (node, age) = (node.clone(), io.env.now().since(read_at));
+        self.feed_judge(io, Input::ProvenOff { node, age });
     }
 }

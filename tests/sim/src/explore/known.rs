@@ -1,0 +1,44 @@
+//! The findings of exploration that the manual states as limits.
+
+use crate::invariants::Name;
+use crate::scenario::{Feature, Outcome, ScenarioFile, run_file};
+
+struct Limit {
+    /// What happens, and the page that states it.
+    text: &'static str,
+    violates: Name,
+    /// Takes the limit's cause out of a schedule, and changes as little else as possible.
+    remove_cause: fn(&mut ScenarioFile),
+}
+
+const LIMITS: &[Limit] = &[Limit {
+    text: "after a hung image pull, a new leader marks a failed kubelet early \
+           (docs/concepts/safety.md#when-an-assumption-fails)",
+    violates: Name::NotHasty,
+    remove_cause: |file| {
+        for setting in &mut file.settings {
+            if let Feature::FailingPull { hangs } = &mut setting.what {
+                *hangs = false;
+            }
+        }
+    },
+}];
+
+/// Returns the stated limit that explains `outcome`, the result of running `file` with `seed`.
+///
+/// A limit explains a run that violates only its invariant, and that passes without its cause.
+#[must_use]
+pub fn known_limit(file: &ScenarioFile, seed: u64, outcome: &Outcome) -> Option<&'static str> {
+    let name = outcome.first_violation()?;
+    let mut failures = outcome.failures.iter();
+    if failures.any(|failure| failure.invariant != Some(name)) {
+        return None;
+    }
+    let explains = |limit: &&Limit| {
+        let mut without_cause = file.clone();
+        (limit.remove_cause)(&mut without_cause);
+        run_file(&without_cause, seed, |_| {}).is_ok_and(|(outcome, _)| outcome.holds())
+    };
+    let mut limits = LIMITS.iter().filter(|limit| limit.violates == name);
+    limits.find(explains).map(|limit| limit.text)
+}
