@@ -18,11 +18,11 @@ e2e *arguments:
 chaos *options:
     tests/run --chaos {{options}}
 
-# The unit tests and the tests of the verdict logic.
+# The unit tests and the tests of the judge.
 fast:
     cargo test --workspace --lib --test judge
 
-# List the conditions of the rules, the facts and the gate whose removal no fast test notices; `just mutants --help` says more.
+# List the conditions of the rules and the pod marker whose removal no fast test notices; `just mutants --help` says more.
 mutants *options:
     tests/mutants/run {{options}}
 
@@ -32,7 +32,7 @@ lint:
     cargo clippy --workspace --features criterion --all-targets -- -D warnings
     cargo clippy --workspace --features criterion --test '*' -- -D warnings
 
-# Run a benchmark and write its report to target/reports/: `just bench swarm --quick`; `just bench --help` lists the suites.
+# Run a benchmark and write its report to target/reports/: `just bench sim --quick`; `just bench --help` lists the suites.
 bench *arguments:
     cargo run --release --package swimlet-bench -- {{arguments}}
 
@@ -48,16 +48,6 @@ plots:
 report name:
     {{ if name =~ "^(mass|page)$" { "" } else { "tests/run --prepare" } }}
     cargo {{ if name == "mass" { "bench" } else { "test" } }} --workspace --bench {{name}}_report
-
-# The manual and the stored results cite the reports by these names.
-
-api-report: (report "api")
-cleaner-report: (report "cleaner")
-connections-report: (report "connections")
-e2e-report: (report "e2e")
-fencing-report: (report "fencing")
-mass-report: (report "mass")
-page-report: (report "page")
 
 # Fire and resolve SwimletNodesUnreported, which is too slow for the test suite; half an hour.
 long-night:

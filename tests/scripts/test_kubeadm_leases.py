@@ -94,6 +94,9 @@ class KubeadmLeases(unittest.TestCase):
                 host.labels["node-role.kubernetes.io/control-plane"] = ""
                 container = {"command": ["kube-controller-manager", "--leader-elect=true"]}
                 host.write(MANIFEST, {"kind": "Pod", "spec": {"containers": [container]}})
+        # What `kubectl swimlet doctor` prints; None if the plugin is missing.
+        self.doctor: Any = {"unmet_lease_requirements": []}
+        self.namespace = "swimlet-system"
         self.maps: dict[str, Any] = {}
         self.store("kubelet-config", KUBELET)
         self.store_kubeadm("v1beta4", [{"name": "profiling", "value": "false"}])
@@ -127,7 +130,9 @@ class KubeadmLeases(unittest.TestCase):
             output = self.ssh(*command[1:], text=input) if command[0] == "ssh" else self.kubectl(command[1:], input)
         except Refused as error:
             return subprocess.CompletedProcess(command, 1, "", str(error))
-        return subprocess.CompletedProcess(command, 0, output if isinstance(output, str) else json.dumps(output), "")
+        # doctor's exit code also reports findings that do not matter here.
+        code = 2 if command[1] == "swimlet" else 0
+        return subprocess.CompletedProcess(command, code, output if isinstance(output, str) else json.dumps(output), "")
 
     def ssh(self, name: str, line: str, text: str) -> str:
         host = self.hosts[name]
@@ -152,6 +157,11 @@ class KubeadmLeases(unittest.TestCase):
             if not text:
                 raise Refused("no objects passed to patch")
             return text
+        if words[0] == "swimlet":
+            self.assertEqual(words[1:], ["doctor", "--context=prod", f"--namespace={self.namespace}", "-o", "json"])
+            if self.doctor is None:
+                raise Refused('unknown command "swimlet" for "kubectl"')
+            return self.doctor
         self.assertEqual(words[0], "--context=prod")
         verb, kind, name, *_ = words[1:]
         if verb == "replace":
@@ -177,7 +187,7 @@ class KubeadmLeases(unittest.TestCase):
         metadata = {"name": host.name, "namespace": "a", "labels": host.labels, "annotations": host.annotations}
         if kind == "nodes" and selector in ["", *map("=".join, host.labels.items())]:
             info = {"kubeletVersion": f"v1.{host.minor}.1", "bootID": f"boot-{host.name}"}
-            return {"metadata": metadata, "status": {"nodeInfo": info}}
+            return {"metadata": metadata, "status": {"nodeInfo": info, **status(host.is_up)}}
         if kind == "leases" and host.lease and selector in ["", f"metadata.name={host.name}"]:
             return {"metadata": metadata, "spec": host.lease}
         if selector == "component=kube-controller-manager" and (host.root / MANIFEST).exists():
@@ -234,6 +244,69 @@ class KubeadmLeases(unittest.TestCase):
             self.expect(line)
         self.assertEqual(self.running(), [40] * 5)
         self.assertEqual((self.stored("kubeadm-config"), self.hosts["c2"].read(MANIFEST)), original)
+
+    def test_nothing_is_lengthened_unless_swimlet_meets_the_requirements(self) -> None:
+        ready, observes = self.doctor, "the mode is observe for some or all nodes"
+        for line in ["grace-period 3m", "leases 200 -l kubernetes.io/os=linux", "leases 200", "grace-period 10m"]:
+            for self.doctor, words in [
+                (None, 'unknown command "swimlet"'),
+                ({"checks": []}, "plugin of this release"),
+                ({"unmet_lease_requirements": [observes]}, f"context prod, {observes}"),
+            ]:
+                for flag in ["--yes", "--dry-run"]:
+                    self.expect_no_change(f"{line} {flag}", 2, words)
+            self.doctor = ready
+            self.expect(line)
+        self.doctor, self.namespace = {"unmet_lease_requirements": ["no aggregator responds"]}, "other"
+        self.expect_no_change("leases 86400 -n other", 2, "no aggregator responds")
+
+    def test_a_step_that_is_half_done_still_needs_swimlet(self) -> None:
+        ready = self.doctor
+        for line in ["grace-period 3m", "leases 200"]:
+            self.hosts["c2"].is_up = False
+            self.expect(line, 1)
+            self.hosts["c2"].is_up, self.doctor = True, None
+            self.expect_no_change(line, 2, "#requirements")
+            self.doctor = ready
+            self.expect(line)
+        # Its file is written, but its kubelet has not been restarted.
+        self.hosts["w1"].lease, self.doctor = {"leaseDurationSeconds": 40}, None
+        self.expect_no_change("leases 200", 2, "#requirements")
+
+    def test_the_way_back_needs_no_swimlet(self) -> None:
+        # The defaults are longer than these, and are still the way back.
+        self.hosts["w1"].write(CONFIG, {**KUBELET, KEY: 20})
+        self.store_kubeadm("v1beta4", [{"name": FLAG, "value": "20s"}])
+        ready, self.doctor = self.doctor, None
+        for line in ["leases 40", "grace-period default"]:
+            self.expect(line)
+        self.doctor = ready
+        for line in ["grace-period 10m", "leases 86400"]:
+            self.expect(line)
+        self.doctor = None
+        for line in ["leases 200", "grace-period 3m", "leases 40", "grace-period default"]:
+            self.expect(line, 0, "Done")
+        self.assertEqual(self.running(), [40] * 5)
+
+    def test_a_node_that_is_down_on_the_way_back_must_be_started_or_deleted(self) -> None:
+        for line in ["grace-period 10m", "leases 86400"]:
+            self.expect(line)
+        self.hosts["w1"].is_up, self.doctor = False, None
+        self.expect("leases 40", 1, "Start the node, or delete its Node")
+        self.expect_no_change("grace-period default", 2, "Not Ready: w1. Start the node, or delete its Node")
+        del self.hosts["w1"]
+        self.expect("grace-period default")
+
+    def test_kubelets_without_webhooks_keep_their_lease(self) -> None:
+        for key, value in {"authentication": {"webhook": {"enabled": False}}, "authorization": {"mode": "Any"}}.items():
+            self.setUp()
+            self.store("kubelet-config", {**KUBELET, key: value})
+            self.expect_no_change("grace-period 3m", 2, "must use webhook")
+            self.store("kubelet-config", KUBELET)
+            self.expect("grace-period 3m")
+            self.hosts["w1"].write(CONFIG, {**KUBELET, key: value})
+            self.expect("leases 200", 1, "w1: the kubelet must use webhook")
+            self.assertEqual(self.running(), [200, 200, 40, 200, 200])
 
     def test_no_failed_command_damages_the_cluster_configuration_or_is_reported_as_success(self) -> None:
         self.expect("grace-period 3m")
@@ -339,7 +412,7 @@ class KubeadmLeases(unittest.TestCase):
         old.write(CONFIG, {**KUBELET, KEY: 200})
         old.restart_kubelet(0)
         for old.serves_configz, old.is_up in [(True, True), (False, False), (False, True)]:
-            self.expect_no_change("grace-period default", 2, "in w1:")
+            self.expect_no_change("grace-period default", 2, "missing in w1")
         self.expect("leases 200")
         self.assertEqual((old.lease or {})["leaseDurationSeconds"], 200)
 

@@ -9,6 +9,7 @@ mod client;
 mod trial;
 
 use futures::future::join_all;
+use swimlet_rig::Node;
 
 pub use app::{App, Pool};
 pub use cleaner::{CLOSED_SOCKETS, cleaner_flags, cleaner_metric, wait_for_cleaners};
@@ -45,5 +46,14 @@ impl Workload {
             clients,
             protocols,
         }
+    }
+
+    /// Starts the server of each of `victims`, and makes them and the survivor replicas of one workload.
+    pub async fn replicate(&self, world: &World, victims: &[Node]) {
+        let server = |node| App::server(world, node, self.protocols);
+        let servers = join_all(victims.iter().map(|node| server(node.name()))).await;
+        let names = servers.iter().chain([&self.survivor]);
+        let names = Vec::from_iter(names.map(|server| server.name.clone()));
+        world.adopt("server", &names).await;
     }
 }

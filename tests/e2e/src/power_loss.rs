@@ -46,7 +46,8 @@ impl PowerLoss {
         let mut seen = [None; 4];
         while seen.contains(&None) {
             assert!(cut.elapsed() < DEADLINE, "{}: only {seen:?}", victim.name());
-            for (when, is_reached) in seen.iter_mut().zip(stages(world, victim).await) {
+            let reached = stages(world, victim, seen).await;
+            for (when, is_reached) in seen.iter_mut().zip(reached) {
                 *when = when.or(is_reached.then(|| cut.elapsed()));
             }
             sleep(POLL_INTERVAL).await;
@@ -72,24 +73,27 @@ impl PowerLoss {
     }
 }
 
-/// Which of the four stages of a [`PowerLoss`] a node has reached.
-async fn stages(world: &World, node: &Node) -> [bool; 4] {
-    let ready = world.ready_condition(node.name()).await;
-    if !ready.is_ok_and(|ready| ready.status == "Unknown") {
-        // The others follow from it, and polling them would keep the API server busy.
-        return [false; 4];
-    }
-    let (taints, pod, serving) = tokio::join!(
-        world.unreachable_taints(node.name()),
-        world.is_web_pod_ready(node),
-        world.nodes_with_ready_endpoints()
-    );
-    [
-        true,
-        taints.is_ok_and(|taints| !taints.is_empty()),
-        pod.is_ok_and(|is_ready| !is_ready),
-        serving.is_ok_and(|nodes| !nodes.contains(node.name())),
-    ]
+/// Which further stages of a [`PowerLoss`] a node has reached. It polls only those that can be next, which spares the
+/// API server.
+async fn stages(world: &World, node: &Node, seen: [Option<Duration>; 4]) -> [bool; 4] {
+    let [unknown, tainted, pod_not_ready, endpoint_gone] = seen.map(|when| when.is_some());
+    let name = node.name();
+    let of_node = async {
+        let unknown = unknown
+            || (world.ready_condition(name).await).is_ok_and(|ready| ready.status == "Unknown");
+        let tainted = (unknown && !tainted)
+            && (world.unreachable_taints(name).await).is_ok_and(|taints| !taints.is_empty());
+        (unknown, tainted)
+    };
+    let of_pod = async {
+        let not_ready =
+            pod_not_ready || (world.is_web_pod_ready(node).await).is_ok_and(|is_ready| !is_ready);
+        let gone = (not_ready && !endpoint_gone)
+            && (world.nodes_with_ready_endpoints().await).is_ok_and(|nodes| !nodes.contains(name));
+        (not_ready, gone)
+    };
+    let ((unknown, tainted), (not_ready, gone)) = tokio::join!(of_node, of_pod);
+    [unknown, tainted, not_ready, gone]
 }
 
 /// The middle value; of an even number, the larger of the two.

@@ -1,10 +1,12 @@
 //! A cluster with swimlet on it, and what tests read from it.
 
+use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node as ApiNode, NodeCondition};
 use k8s_openapi::api::events::v1::Event;
 use kube::api::{Api, ListParams};
@@ -38,6 +40,7 @@ pub struct World {
     pub client: Client,
     /// The nodes that are expected to run an agent.
     pub nodes: Vec<Node>,
+    mark_delay: install::MarkDelay,
 }
 
 /// Lets tests call the cluster's methods, such as `kubectl`, on the world.
@@ -273,6 +276,17 @@ impl World {
             .count()
     }
 
+    /// The pods in which swimlet has set the Ready condition to `status` since then, by its accepted patches.
+    pub fn pods_set_to(&self, status: &str, since: Timestamp) -> BTreeSet<String> {
+        let patches = self.swimlet_requests(|event| {
+            let request = event.request.as_ref().unwrap_or(&serde_json::Value::Null);
+            (event.resource == "pods" && event.subresource == "status" && event.code == 200)
+                && request["status"]["conditions"][0]["status"] == status
+                && event.received > since
+        });
+        patches.into_iter().map(|patch| patch.name).collect()
+    }
+
     /// Successful writes of swimlet to one Node's status.
     pub fn status_writes_to(&self, name: &str) -> usize {
         let ours = self.node_and_pod_writes().into_iter();
@@ -395,10 +409,7 @@ fn is_heartbeat_request(event: &AuditEvent) -> bool {
 }
 
 fn is_node_request(event: &AuditEvent) -> bool {
-    event.resource == "nodes"
-        && event
-            .uri
-            .contains(swimlet_cluster::heartbeats::NODE_FIELD_MANAGER)
+    event.resource == "nodes" && event.uri.contains(swimlet_cluster::NODE_FIELD_MANAGER)
 }
 
 /// Whether a request changes an object.

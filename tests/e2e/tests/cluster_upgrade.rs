@@ -1,6 +1,10 @@
-//! `helm upgrade` from a released commit to the working tree, on a real cluster.
+//! The manual's upgrade from a released commit to the working tree, on a real cluster.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::time::Duration;
 
 use anyhow::Result;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret};
@@ -9,73 +13,167 @@ use kube::api::Api;
 use serde_json::{Value, json};
 use swimlet_e2e::{MarkCounter, Mode, NAMESPACE, Release, SOON, Setup, World};
 use swimlet_protocol::Role;
-use swimlet_rig::eventually;
+use swimlet_rig::{Node, eventually};
+use tokio::time::{Instant, sleep_until};
 
 const SIGNED: &str = "swimlet_transport_total{what=\"enrolments_signed\"}";
+/// 0.5.0 marked the Node in such a pause.
+const PAUSE: Duration = Duration::from_secs(10);
 
-/// No living node is marked, the CA survives, the aggregators stay on the control-plane nodes, the
-/// new agents enrol, and a node that fails while both versions run is marked.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_release_is_upgraded_to_the_working_tree() {
-    let former = Release::former().unwrap();
-    let current = Release::current();
-    let world = World::without_swimlet(Setup::new(6, 3).with_keyed_toleration()).await;
+async fn a_release_is_upgraded_with_helm() {
+    let (world, mut former) = (cluster().await, Release::former().unwrap());
+    let former_default = ["--set", "heartbeatRequests=auto"];
+    former.install.extend(former_default.map(String::from));
     world.install(&former, Mode::Enforce).await;
-    world.wait_healthy().await;
-    let ca = certificate_authority(&world).await;
-    let marks = MarkCounter::start(&world);
+    upgrade_during_failures(&world, &former, async || {
+        upgrade_crds(&world).await;
+        let command = format!(
+            "upgrade swimlet daemonset -n {NAMESPACE} --reset-then-reuse-values --set image={}",
+            Release::current().image
+        );
+        let command = Vec::from_iter(command.split(' '));
+        world.helm(Release::current(), &command).await;
+    })
+    .await;
+    assert_eq!(setting(&world, "heartbeat-requests").await, "auto");
+    the_history_outlives_a_rollback_but_not_an_uninstall(&world).await;
+}
 
-    world.control_plane.load_image(&current.archive).unwrap();
-    upgrade_crds(&world).await;
-    let image = format!("image={}", current.image);
-    let upgrade = [
-        "upgrade",
-        "swimlet",
-        "daemonset",
-        "--namespace",
-        NAMESPACE,
-        "--reuse-values",
-        "--set",
-        &image,
-    ];
-    world.helm(current, &upgrade).await;
-    // Pausing the roll-out after its first agent keeps both versions in the mesh.
-    wait_upgraded(&world, Role::Agent, 1).await;
-    set_update_strategy(&world, "OnDelete").await;
-    wait_upgraded(&world, Role::Aggregator, 3).await;
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes over a minute; .ci/full runs it"]
+async fn a_release_is_upgraded_with_kustomize() {
+    let (world, former) = (cluster().await, Release::former().unwrap());
+    world.load_image(&former.archive).unwrap();
+    apply_kustomization(&world, &former).await;
+    world
+        .wait_rollout("daemonset/swimlet-agent", 3 * SOON)
+        .await;
+    assert_eq!(setting(&world, "heartbeat-requests").await, "auto");
+    let upgrade = async || apply_kustomization(&world, Release::current()).await;
+    upgrade_during_failures(&world, &former, upgrade).await;
+    assert_eq!(setting(&world, "heartbeat-requests").await, "always");
+}
+
+async fn cluster() -> World {
+    let setup = Setup::new(6, 3).with_keyed_toleration();
+    World::without_swimlet(setup.with_default_delay()).await
+}
+
+/// One worker is down when the upgrade begins. While both versions run, the second pauses and the third fails.
+/// No living node is marked, the CA survives, the aggregators stay on the control-plane nodes, and the new agents enrol.
+async fn upgrade_during_failures(world: &World, former: &Release, upgrade: impl AsyncFnOnce()) {
+    let [down, paused, failing] = [0, 1, 2].map(|index| world.victim(index));
+    world.load_image(&Release::current().archive).unwrap();
+    world.deploy_web_servers(world.workers()).await;
+    world.wait_healthy().await;
+    let (ca, marks) = (
+        certificate_authority(world).await,
+        MarkCounter::start(world),
+    );
+    world.cut_power(&down);
+    world.wait_marked(down.name()).await;
+
+    upgrade().await;
+    // The node that is down stops the agents' rollout. This keeps both versions in the mesh after its return.
+    set_update_strategy(world, "OnDelete").await;
+    wait_upgraded(world, Role::Aggregator, 3).await;
+    world
+        .wait_rollout("deployment/swimlet-aggregator", 3 * SOON)
+        .await;
     for host in world.aggregator_nodes() {
         world.pod(Role::Aggregator, host).await.unwrap();
     }
-    world.wait_healthy().await;
-    marks.assert_at_most(&world, &[]);
-
-    let old = nodes_running(&world, Role::Agent, &former).await.unwrap();
-    let mut workers = (0..3).map(|index| world.victim(index));
-    let victim = workers
-        .find(|node| old.iter().any(|name| name == node.name()))
-        .unwrap();
-    let requests = world.heartbeat_requests_to(&victim).await;
-    world.cut_power(&victim);
-    world.wait_marked(victim.name()).await;
-    assert!(
-        world.heartbeat_requests_to(&victim).await > requests,
-        "no heartbeat request to the old agent pod was admitted"
+    let is_open = json!({"open": true});
+    world.wait_incident(down.name(), is_open).await;
+    assert!(!world.is_web_pod_ready(&down).await.unwrap());
+    // Unless the change of strategy came first, the rollout has already deleted it.
+    let delete = format!(
+        "-n {NAMESPACE} delete pod --wait=false -l app.kubernetes.io/component=agent --field-selector spec.nodeName={}",
+        down.name()
     );
-    world.power_on_and_rejoin(&victim).await;
+    world.kubectl(&delete).await;
+    world.power_on_and_rejoin(&down).await;
+    wait_upgraded(world, Role::Agent, 1).await;
+    world.wait_healthy().await;
+    world.wait_endpoint(&down, true).await;
+
+    let old = nodes_running(world, Role::Agent, former).await.unwrap();
+    let is_old = |node: &Node| old.iter().any(|name| name == node.name());
+    assert!(is_old(&paused) && is_old(&failing), "{old:?}");
+    only_the_replica_leaves_in_a_pause(world, &paused).await;
+    the_node_is_marked_after_the_default_delay(world, &failing).await;
+    world.power_on_and_rejoin(&failing).await;
 
     let signed = world.metric_sum(SIGNED).await;
-    set_update_strategy(&world, "RollingUpdate").await;
-    wait_upgraded(&world, Role::Agent, world.nodes.len()).await;
+    set_update_strategy(world, "RollingUpdate").await;
+    wait_upgraded(world, Role::Agent, world.nodes.len()).await;
     world.wait_healthy().await;
     let enrolled = (world.metric_sum(SIGNED).await - signed) as usize;
     assert!(
         enrolled >= old.len(),
         "{enrolled} of {old:?} enrolled again"
     );
-    assert_eq!(certificate_authority(&world).await, ca);
+    assert_eq!(certificate_authority(world).await, ca);
     world.assert_no_member_crashed().await;
-    marks.assert_at_most(&world, &[(victim.name(), 1)]);
-    the_history_outlives_a_rollback_but_not_an_uninstall(&world).await;
+    marks.assert_at_most(world, &[(down.name(), 1), (failing.name(), 1)]);
+}
+
+async fn only_the_replica_leaves_in_a_pause(world: &World, node: &Node) {
+    let began = Instant::now();
+    node.suspend().unwrap();
+    world.wait_endpoint(node, false).await;
+    sleep_until(began + PAUSE).await;
+    node.resume().unwrap();
+    world.wait_endpoint(node, true).await;
+    let is_restored = async || {
+        let restored = world.metric_sum("swimlet_pods_restored_total").await;
+        Ok((restored >= 1.0).then_some(()))
+    };
+    eventually(SOON, "the leader's restore", is_restored)
+        .await
+        .unwrap();
+}
+
+async fn the_node_is_marked_after_the_default_delay(world: &World, node: &Node) {
+    let (requests, began) = (world.heartbeat_requests_to(node).await, Instant::now());
+    world.cut_power(node);
+    world.wait_endpoint(node, false).await;
+    world.wait_marked(node.name()).await;
+    let took = began.elapsed();
+    assert!(took >= Duration::from_secs(35), "{took:?}");
+    assert!(
+        world.heartbeat_requests_to(node).await > requests,
+        "no heartbeat request to the old agent pod was admitted"
+    );
+}
+
+/// Applies the installation guide's kustomization, with the operator's clone at this release.
+async fn apply_kustomization(world: &World, release: &Release) {
+    let (name, tag) = release.image.rsplit_once(':').unwrap();
+    let clone = world.folder().join(release.image.replace(['/', ':'], "-"));
+    let folder = clone.join("my-cluster");
+    fs::create_dir_all(&folder).unwrap();
+    symlink(release.tree.join("daemonset"), clone.join("daemonset")).unwrap();
+    let settings = json!({
+        "apiVersion": "v1", "kind": "ConfigMap",
+        "metadata": {"name": "swimlet", "namespace": NAMESPACE},
+        "data": {"cluster-id": "prod-1", "mode": "enforce"},
+    });
+    let kustomization = json!({
+        "resources": ["../daemonset"],
+        "components": ["../daemonset/components/control-plane"],
+        "images": [{"name": "swimlet", "newName": name, "newTag": tag}],
+        "patches": [{"patch": settings.to_string()}],
+    });
+    fs::write(folder.join("kustomization.yaml"), kustomization.to_string()).unwrap();
+    let apply = ["apply", "-k", folder.to_str().unwrap()];
+    world.kubectl(&apply).await;
+}
+
+async fn setting(world: &World, key: &str) -> String {
+    let maps = Api::<ConfigMap>::namespaced(world.client.clone(), NAMESPACE);
+    maps.get("swimlet").await.unwrap().data.unwrap()[key].clone()
 }
 
 async fn the_history_outlives_a_rollback_but_not_an_uninstall(world: &World) {

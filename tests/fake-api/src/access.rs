@@ -206,7 +206,7 @@ impl Tokens {
         }
         let expires = Timestamp::now().saturating_add(SignedDuration::from_secs(seconds));
         let expires = expires.unwrap_or(Timestamp::MAX);
-        let text = format!("standin.{account}.{}", store.fresh_suffix());
+        let text = format!("fake.{account}.{}", store.fresh_suffix());
         asked["status"] = json!({"token": text, "expirationTimestamp": expires.to_string()});
         let mut tokens = lock(&self.0);
         if tokens.len() >= TOKENS_MAX {

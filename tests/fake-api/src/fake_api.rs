@@ -43,7 +43,7 @@ const REQUESTS_MAX: usize = 65_536;
 /// The namespaces that every cluster has.
 const NAMESPACES: [&str; 4] = ["default", "kube-node-lease", "kube-public", "kube-system"];
 
-/// How a [`Standin`] starts. [`Options::default`] suits most tests.
+/// How a [`FakeApi`] starts. [`Options::default`] suits most tests.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Where to listen; port 0 takes a free one. Keep it on loopback: nothing is authenticated.
@@ -56,7 +56,7 @@ pub struct Options {
     pub namespaces: Vec<String>,
     /// Seeds UIDs, generated names and the kubelets' jitter, so that runs repeat.
     pub seed: u64,
-    /// When running [in front of](Standin::in_front_of) another server, forwards anonymous requests with the
+    /// When running [in front of](FakeApi::in_front_of) another server, forwards anonymous requests with the
     /// credentials of that server's configured user. Kubernetes components send no credentials over plain HTTP,
     /// whatever their kubeconfig contains.
     pub lend_credentials: bool,
@@ -75,7 +75,7 @@ impl Default for Options {
     }
 }
 
-/// Why a [`Standin`] could not start or restart.
+/// Why a [`FakeApi`] could not start or restart.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The address could not be listened on.
@@ -101,7 +101,7 @@ pub enum StartError {
     Upstream(#[source] kube::Error),
 }
 
-/// The counters of a [`Standin`], including one for each limit that can be hit.
+/// The counters of a [`FakeApi`], including one for each limit that can be hit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
     /// The newest resource version.
@@ -119,7 +119,7 @@ pub struct Counters {
 }
 
 /// A small API server in this process, on a port of its own. It stops when it is dropped.
-pub struct Standin {
+pub struct FakeApi {
     shared: Arc<Shared>,
     address: SocketAddr,
     uri: Uri,
@@ -130,7 +130,7 @@ pub struct Standin {
     auth: AuthInfo,
 }
 
-impl Standin {
+impl FakeApi {
     /// Starts a server.
     ///
     /// # Errors
@@ -250,7 +250,7 @@ impl Standin {
     ///
     /// As [`kube::Client::try_from`].
     pub fn client(&self) -> Result<Client, kube::Error> {
-        self.client_named("standin-client")
+        self.client_named("fake-api-client")
     }
 
     /// A client whose requests have `user_agent` in the request log. Must be called within a Tokio runtime.
@@ -415,7 +415,7 @@ impl Standin {
     }
 }
 
-impl Drop for Standin {
+impl Drop for FakeApi {
     fn drop(&mut self) {
         self.shared.stopping.cancel();
     }

@@ -86,7 +86,7 @@ impl Matcher {
         self
     }
 
-    /// Whether the request matches. Also useful for filtering [`Standin::requests`](crate::Standin::requests).
+    /// Whether the request matches. Also useful for filtering [`FakeApi::requests`](crate::FakeApi::requests).
     pub fn matches(&self, request: &RequestRecord) -> bool {
         self.verb.is_none_or(|verb| verb == request.verb)
             && self

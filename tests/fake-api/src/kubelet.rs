@@ -216,10 +216,22 @@ impl HollowKubelet {
     ///
     /// [`PortError`] if the port cannot be served again; the kubelet stays down then.
     pub async fn resume(&self) -> Result<(), PortError> {
+        self.start_again(false).await
+    }
+
+    /// Like [`Self::resume`], after a pause of its host: its status loop first waits out its period.
+    ///
+    /// # Errors
+    /// As for [`Self::resume`].
+    pub async fn thaw(&self) -> Result<(), PortError> {
+        self.start_again(true).await
+    }
+
+    async fn start_again(&self, fresh: bool) -> Result<(), PortError> {
         if let Some(port) = &self.port {
             port.serve().await?;
         }
-        self.run(None, false).await;
+        self.run(None, fresh).await;
         Ok(())
     }
 

@@ -1,16 +1,16 @@
 //! An in-process fake Kubernetes API server, for the demo and for fast tests.
 //!
-//! [`Standin::start`] serves nodes, pods, events, leases, secrets, config maps, namespaces, services, endpoint slices
+//! [`FakeApi::start`] serves nodes, pods, events, leases, secrets, config maps, namespaces, services, endpoint slices
 //! and volume attachments over real HTTP/1.1 on loopback, to the same kube client that runs in production. For tests it
 //! also provides:
 //!
-//! - a request log ([`Standin::requests`]);
-//! - fault injection ([`Standin::hold`], [`Standin::answer_next`], [`Standin::away`], [`Standin::compact`]);
-//! - simulated kubelets ([`Standin::kubelet`]), which update their Node, Lease and Pods as a real kubelet does. A failed
+//! - a request log ([`FakeApi::requests`]);
+//! - fault injection ([`FakeApi::hold`], [`FakeApi::answer_next`], [`FakeApi::away`], [`FakeApi::compact`]);
+//! - simulated kubelets ([`FakeApi::kubelet`]), which update their Node, Lease and Pods as a real kubelet does. A failed
 //!   one either drops or refuses connections.
 //!
-//! [`Standin::in_front_of`] proxies a real API server with the same request log, faults and kubelets.
-//! The contract tests (`crates/cluster/tests/contract`) run against both, which keeps the fake
+//! [`FakeApi::in_front_of`] proxies a real API server with the same request log, faults and kubelets.
+//! The contract tests (`crates/detection/cluster/tests/contract`) run against both, which keeps the fake
 //! accurate.
 //!
 //! # What it implements
@@ -51,13 +51,14 @@
 //! - Objects are decoded as the types of `k8s-openapi` (1.33): fields that are newer are dropped, and the validation is
 //!   that of Leases, Events, names and metadata only. There is no defaulting beyond a new Pod's status (always
 //!   `BestEffort`), and only Pods and custom resources have a `generation`.
-//! - swimlet's custom resources ([`Standin::install_crds`]) are stored as sent: no validation, defaults or pruning.
+//! - swimlet's custom resources ([`FakeApi::install_crds`]) are stored as sent: no validation, defaults or pruning.
 //! - The syntax of labels and annotations is not checked, nor which fields of a Node or a Pod may change.
 //! - A request is cancelled when its client hangs up while it is held by a [`Hold`]; the real server would carry on.
 //! - No controllers: nothing sets taints, writes endpoint slices or evicts pods. A Service has no status subresource.
 
 mod access;
 mod error;
+mod fake_api;
 mod faults;
 mod ids;
 mod json_patch;
@@ -68,16 +69,15 @@ mod query;
 mod requests;
 mod resource;
 mod server;
-mod standin;
 mod store;
 mod subnet;
 mod upstream;
 mod watch;
 mod write;
 
+pub use fake_api::{Counters, FakeApi, Options, StartError};
 pub use faults::{Answer, Hold, Matcher};
 pub use http::StatusCode;
 pub use kubelet::{HollowKubelet, HollowPod, KubeletError, KubeletSpec, PortError};
 pub use requests::{RequestRecord, Verb};
-pub use standin::{Counters, Options, Standin, StartError};
 pub use subnet::claim_subnet;

@@ -1,5 +1,6 @@
 //! The served resources, including both API versions of Events, and their URL paths.
 
+use k8s_openapi::api::apps::v1::{DaemonSet, ReplicaSet};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{ConfigMap, Event, Namespace, Node, Pod, Secret, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -22,12 +23,14 @@ pub(crate) enum Resource {
     VolumeAttachments,
     Services,
     EndpointSlices,
+    ReplicaSets,
+    DaemonSets,
     Policies,
     Fences,
 }
 
 impl Resource {
-    pub(crate) const ALL: [Self; 12] = [
+    pub(crate) const ALL: [Self; 14] = [
         Self::Nodes,
         Self::Pods,
         Self::Events,
@@ -38,6 +41,8 @@ impl Resource {
         Self::VolumeAttachments,
         Self::Services,
         Self::EndpointSlices,
+        Self::ReplicaSets,
+        Self::DaemonSets,
         Self::Policies,
         Self::Fences,
     ];
@@ -59,7 +64,12 @@ impl Resource {
         self.is_custom()
             || matches!(
                 self,
-                Self::Nodes | Self::Pods | Self::Namespaces | Self::VolumeAttachments
+                Self::Nodes
+                    | Self::Pods
+                    | Self::Namespaces
+                    | Self::VolumeAttachments
+                    | Self::ReplicaSets
+                    | Self::DaemonSets
             )
     }
 
@@ -100,7 +110,9 @@ impl Resource {
             | Self::Secrets
             | Self::ConfigMaps
             | Self::Services
-            | Self::EndpointSlices => &["metadata.name", "metadata.namespace"],
+            | Self::EndpointSlices
+            | Self::ReplicaSets
+            | Self::DaemonSets => &["metadata.name", "metadata.namespace"],
             Self::Namespaces => &["metadata.name", "status.phase"],
             Self::VolumeAttachments | Self::Policies | Self::Fences => &["metadata.name"],
         }
@@ -124,7 +136,7 @@ pub(crate) struct Endpoint {
 }
 
 /// All served endpoints. For a resource with two representations, the stored one comes first.
-const ENDPOINTS: [Endpoint; 13] = [
+const ENDPOINTS: [Endpoint; 15] = [
     endpoint(Resource::Secrets, "", "v1", "Secret", "secrets", "secrets"),
     endpoint(
         Resource::ConfigMaps,
@@ -184,6 +196,22 @@ const ENDPOINTS: [Endpoint; 13] = [
         "EndpointSlice",
         "endpointslices",
         "endpointslices.discovery.k8s.io",
+    ),
+    endpoint(
+        Resource::ReplicaSets,
+        "apps",
+        "apps/v1",
+        "ReplicaSet",
+        "replicasets",
+        "replicasets.apps",
+    ),
+    endpoint(
+        Resource::DaemonSets,
+        "apps",
+        "apps/v1",
+        "DaemonSet",
+        "daemonsets",
+        "daemonsets.apps",
     ),
     endpoint(
         Resource::Policies,
@@ -275,6 +303,8 @@ impl Endpoint {
             Resource::VolumeAttachments => canonical::<VolumeAttachment>(object),
             Resource::Services => canonical::<Service>(object),
             Resource::EndpointSlices => canonical::<EndpointSlice>(object),
+            Resource::ReplicaSets => canonical::<ReplicaSet>(object),
+            Resource::DaemonSets => canonical::<DaemonSet>(object),
             Resource::Policies | Resource::Fences => Ok(object),
         }
     }

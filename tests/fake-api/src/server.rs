@@ -344,7 +344,7 @@ fn without_resource(parts: &Parts) -> Response {
         "/healthz" | "/livez" | "/readyz" => "ok".into_response(),
         "/version" => {
             let version = json!({
-                "major": "1", "minor": "37", "gitVersion": "v1.37.2+swimlet-standin", "gitCommit": "",
+                "major": "1", "minor": "37", "gitVersion": "v1.37.2+swimlet-fake-api", "gitCommit": "",
                 "gitTreeState": "", "buildDate": "", "goVersion": "", "compiler": "", "platform": "",
             });
             json_response(StatusCode::OK, &version)

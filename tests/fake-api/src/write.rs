@@ -301,6 +301,8 @@ fn born(place: &Place, mut object: Value, ids: &mut SplitMix64) -> Value {
         | Resource::Secrets
         | Resource::ConfigMaps
         | Resource::Services
+        | Resource::ReplicaSets
+        | Resource::DaemonSets
         | Resource::EndpointSlices
         | Resource::VolumeAttachments => {}
     }

@@ -1,19 +1,19 @@
 //! Checks of the settings parser and of what the client commands print.
 
-use swimlet_agent::config::AgentConfig;
-use swimlet_aggregator::config::AggregatorConfig;
-use swimlet_process::settings::{Errors, For, Layers};
+use swimlet_agent::AgentConfig;
+use swimlet_aggregator::AggregatorConfig;
+use swimlet_process::{Layers, SettingErrors, SettingsFor};
 
 /// Parses a settings file for each role.
 ///
 /// # Panics
 /// If the file is rejected without an error message.
 pub(crate) fn settings(file: &str) {
-    for role in [For::Agent, For::Aggregator] {
-        let mut errors = Errors::default();
+    for role in [SettingsFor::Agent, SettingsFor::Aggregator] {
+        let mut errors = SettingErrors::default();
         let layers = Layers::of_file(role, file, &mut errors);
         let refused = match role {
-            For::Aggregator => AggregatorConfig::parse(&layers, errors).err(),
+            SettingsFor::Aggregator => AggregatorConfig::parse(&layers, errors).err(),
             _ => AgentConfig::parse(&layers, errors).err(),
         };
         assert!(refused.is_none_or(|errors| !errors.is_empty()));

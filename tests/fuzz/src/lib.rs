@@ -6,11 +6,11 @@
 use std::fmt::Debug;
 use std::str::from_utf8;
 
-use swimlet_protocol::codec::{
-    decode_enrol, decode_frame, decode_stream, encode_enrol, encode_frame, encode_stream,
+use swimlet_protocol::{
+    ClusterId, Identity, NodeName, decode_enrol, decode_frame, decode_stream, encode_enrol,
+    encode_frame, encode_stream,
 };
-use swimlet_protocol::{ClusterId, Identity, NodeName};
-use swimlet_transport::ca::Authority;
+use swimlet_transport::Authority;
 
 mod callers;
 mod commands;
@@ -66,8 +66,8 @@ pub fn certificates(bytes: &[u8]) {
         let name = "spiffe://fuzzed/node/a".parse().ok()?;
         Some((Authority::new(&cluster).ok()?, name))
     });
-    swimlet_transport::fuzzing::certificate(bytes);
-    swimlet_transport::fuzzing::status_line(bytes);
+    swimlet_transport::fuzz_certificate(bytes);
+    swimlet_transport::fuzz_status_line(bytes);
     if let Some((authority, name)) = &*CA {
         let _ = authority.sign(name, bytes, Duration::from_secs(60));
     }
@@ -78,7 +78,7 @@ pub fn certificates(bytes: &[u8]) {
 
 /// Fuzzes API server responses: Nodes, Leases, TokenReviews and errors.
 pub fn answers(bytes: &[u8]) {
-    swimlet_cluster::fuzzing::answer(bytes);
+    swimlet_cluster::fuzz_answer(bytes);
 }
 
 /// Fuzzes the responses that the CLI gets from an aggregator, or from an impostor.

@@ -3,8 +3,9 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use swimlet_podnet::analyzer::{self, Analyzer, Pod};
-use swimlet_podnet::member::{self, Config, Member};
+use swimlet_podnet::{
+    Analyzer, AnalyzerInput, AnalyzerOutput, Member, MemberConfig, MemberInput, MemberOutput, Pod,
+};
 use swimlet_protocol::{MemberKey, Moment, Zone};
 
 const MEMBERS: u8 = 3;
@@ -20,7 +21,7 @@ fn address(member: u8) -> IpAddr {
 pub fn probes(bytes: &[u8]) {
     let mut now = Moment::ORIGIN;
     let (me, from) = (MemberKey(1), MemberKey(2));
-    let config = Config {
+    let config = MemberConfig {
         key: me,
         address: address(1),
         generation: 1,
@@ -38,15 +39,15 @@ pub fn probes(bytes: &[u8]) {
             address: Some(address(index)),
             host_answers: true,
         };
-        leader.handle(now, analyzer::Input::Pod(pod));
+        leader.handle(now, AnalyzerInput::Pod(pod));
     }
     // The member fetches the roster, so that it knows the sender.
-    member.handle(now, member::Input::LeaderUp { relayed: false });
-    while let Some(member::Output::SendLeader(bytes)) = member.poll() {
-        leader.handle(now, analyzer::Input::Datagram { from: me, bytes });
+    member.handle(now, MemberInput::LeaderUp { relayed: false });
+    while let Some(MemberOutput::SendLeader(bytes)) = member.poll() {
+        leader.handle(now, AnalyzerInput::Datagram { from: me, bytes });
     }
-    while let Some(analyzer::Output::Send { bytes, .. }) = leader.poll() {
-        member.handle(now, member::Input::LeaderDatagram(bytes));
+    while let Some(AnalyzerOutput::Send { bytes, .. }) = leader.poll() {
+        member.handle(now, MemberInput::LeaderDatagram(bytes));
     }
     assert_eq!(member.stats().members, u64::from(MEMBERS) - 1);
     let copy = || bytes.to_vec().into();
@@ -54,15 +55,15 @@ pub fn probes(bytes: &[u8]) {
         now += Duration::from_secs(2);
         member.handle(
             now,
-            member::Input::Datagram {
+            MemberInput::Datagram {
                 from,
                 bytes: copy(),
             },
         );
-        member.handle(now, member::Input::LeaderDatagram(copy()));
+        member.handle(now, MemberInput::LeaderDatagram(copy()));
         leader.handle(
             now,
-            analyzer::Input::Datagram {
+            AnalyzerInput::Datagram {
                 from,
                 bytes: copy(),
             },

@@ -26,6 +26,14 @@ pub enum Mode {
     Enforce,
 }
 
+/// The chart's `nodeMarkDelay`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum MarkDelay {
+    /// `0s`, so that a test of something else need not wait 40 s for each mark.
+    Zero,
+    Default,
+}
+
 /// A cluster to start.
 #[derive(Clone, Debug)]
 pub struct Setup {
@@ -35,10 +43,12 @@ pub struct Setup {
     pub nodes: Vec<NodeSpec>,
     /// How many of the first nodes run the control plane: 0 (a managed cluster), 1 or 3.
     pub control_plane_nodes: usize,
+    mark_delay: MarkDelay,
 }
 
 impl Setup {
-    /// `node-1` to `node-COUNT`, in three zones by turns, with Kubernetes' defaults.
+    /// `node-1` to `node-COUNT`, in three zones by turns, with Kubernetes' defaults. swimlet gets
+    /// `nodeMarkDelay=0s`.
     #[must_use]
     pub fn new(count: usize, control_plane_nodes: usize) -> Self {
         let spec = |index: usize| {
@@ -48,7 +58,22 @@ impl Setup {
             options: Options::namespaces(),
             nodes: (0..count).map(spec).collect(),
             control_plane_nodes,
+            mark_delay: MarkDelay::Zero,
         }
+    }
+
+    /// The same with swimlet's default `nodeMarkDelay`: replicas are marked first, and the Node after 40 s.
+    #[must_use]
+    pub const fn with_default_delay(mut self) -> Self {
+        self.mark_delay = MarkDelay::Default;
+        self
+    }
+
+    /// The same with Kubernetes tuned for fast detection: a Lease renewal and a check every second.
+    #[must_use]
+    pub fn tuned(mut self, grace_period: Duration) -> Self {
+        self.options.controller_manager_flags = vec!["--node-monitor-period=1s".into()];
+        self.leases(Duration::from_secs(4), grace_period)
     }
 
     /// The same without `PodTolerationRestriction`, so that requests use the keyed toleration.
@@ -94,6 +119,7 @@ impl World {
             nodes: control_plane.nodes(),
             control_plane,
             client,
+            mark_delay: setup.mark_delay,
         }
     }
 
@@ -111,6 +137,9 @@ impl World {
         let mut arguments: Vec<_> = release.install.iter().map(String::as_str).collect();
         if mode == Mode::Enforce {
             arguments.extend(["--set", "mode=enforce"]);
+        }
+        if self.mark_delay == MarkDelay::Zero {
+            arguments.push("--set=nodeMarkDelay=0s");
         }
         if let Some(file) = &release.prerequisite {
             let apply = ["apply", "-f", file.to_str().unwrap()];

@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use anyhow::{Context, Result};
+use futures::future::join_all;
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod};
 use kube::ResourceExt;
 use kube::api::{Api, ListParams, LogParams, Patch, PatchParams};
@@ -86,6 +87,18 @@ impl World {
     /// Sends a signal to a member's process. If that ends it, its kubelet starts it again.
     pub fn signal(&self, role: Role, node: &Node, signal: Signal) {
         node.signal(&command_line(role), signal).unwrap();
+    }
+
+    /// Restarts all aggregators. swimlet waits longer from a node's third failure in 30 minutes, and only their
+    /// memory has that count.
+    pub async fn reset_flap_damping(&self) {
+        let restart = async |host| {
+            let container = self.running_container(Role::Aggregator, host).await;
+            self.signal(Role::Aggregator, host, Signal::TERM);
+            self.exit_code(Role::Aggregator, host, container).await;
+        };
+        join_all(self.aggregator_nodes().iter().map(restart)).await;
+        self.wait_healthy().await;
     }
 
     /// Has the kubelet stop a member with SIGTERM, and returns its exit code. It stays away until

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use anyhow::Result;
+use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::{Pod, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use kube::api::{Api, ListParams, PostParams};
+use kube::api::{Api, ListParams, Patch, PatchParams, PostParams};
 use serde_json::json;
 use swimlet_rig::{BUSYBOX_IMAGE, Node, eventually};
 
@@ -16,7 +17,7 @@ const SERVICE: &str = "web";
 const PORT: u16 = 80;
 
 impl World {
-    /// Puts the pod `web-NODE` on each of `nodes`, behind the Service `web`, and waits until all
+    /// Puts the replica `web-NODE` on each of `nodes`, behind the Service `web`, and waits until all
     /// serve. Returns the Service's address. Once per cluster.
     pub async fn deploy_web_servers(&self, nodes: &[Node]) -> SocketAddr {
         let params = PostParams::default();
@@ -25,9 +26,10 @@ impl World {
             "spec": { "selector": { "app": SERVICE }, "ports": [{ "port": PORT }] },
         });
         let services = Api::<Service>::namespaced(self.client.clone(), "default");
-        let service = services
+        services
             .create(&params, &serde_json::from_value(service).unwrap())
-            .await;
+            .await
+            .unwrap();
         for node in nodes {
             let pod = json!({
                 "metadata": { "name": web_pod(node), "labels": { "app": SERVICE } },
@@ -46,8 +48,57 @@ impl World {
         for node in nodes {
             self.wait_endpoint(node, true).await;
         }
-        let address = service.unwrap().spec.unwrap().cluster_ip.unwrap();
+        self.adopt(SERVICE, &Vec::from_iter(nodes.iter().map(web_pod)))
+            .await;
+        self.web_service().await
+    }
+
+    /// The address of the Service `web`.
+    pub async fn web_service(&self) -> SocketAddr {
+        let services = Api::<Service>::namespaced(self.client.clone(), "default");
+        let address = services
+            .get(SERVICE)
+            .await
+            .unwrap()
+            .spec
+            .unwrap()
+            .cluster_ip
+            .unwrap();
         SocketAddr::new(address.parse().unwrap(), PORT)
+    }
+
+    /// Makes these Ready pods the replicas of a new ReplicaSet, which adopts them. So they have known names and
+    /// nodes. Its own pods are never scheduled.
+    pub async fn adopt(&self, replica_set: &str, pods: &[String]) {
+        let labels = json!({ "example.test/replica-set": replica_set });
+        let label = Patch::Merge(json!({ "metadata": { "labels": labels } }));
+        for pod in pods {
+            let (api, params) = (self.web_pods(), PatchParams::default());
+            api.patch(pod, &params, &label).await.unwrap();
+        }
+        let spec = json!({ "schedulerName": "none", "containers": [{ "name": "c", "image": BUSYBOX_IMAGE }] });
+        let set = json!({
+            "metadata": { "name": replica_set },
+            "spec": {
+                "replicas": pods.len(),
+                "selector": { "matchLabels": labels },
+                "template": { "metadata": { "labels": labels }, "spec": spec },
+            },
+        });
+        let sets = Api::<ReplicaSet>::namespaced(self.client.clone(), "default");
+        let (params, set) = (PostParams::default(), serde_json::from_value(set).unwrap());
+        sets.create(&params, &set).await.unwrap();
+        let has_adopted = async || {
+            let status = json!(sets.get(replica_set).await?.status);
+            let counts = [&status["replicas"], &status["readyReplicas"]];
+            Ok(counts
+                .iter()
+                .all(|count| **count == pods.len())
+                .then_some(()))
+        };
+        eventually(SOON, "the ReplicaSet to adopt its pods", has_adopted)
+            .await
+            .unwrap();
     }
 
     /// Waits until the Service has a ready endpoint on that node, or has none there.

@@ -1,10 +1,9 @@
 //! Real node failures: the marks, their order, and the recovery.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use serde_json::json;
-use swimlet_e2e::{PowerLoss, SOON, World, median, ready_of, stable_fields};
+use swimlet_e2e::{SOON, World, ready_of, stable_fields};
 use swimlet_protocol::Role;
 use swimlet_rig::eventually;
 
@@ -83,46 +82,6 @@ pub(crate) async fn leaders_node_crashes(world: World) -> World {
     let log = world.log(Role::Aggregator, &new).await;
     assert!(log.contains("taking over early"), "{log}");
     world.power_on_and_rejoin(&node).await;
-    world
-}
-
-/// The time until a crashed node's pod leaves its Service. swimlet's own timers make up
-/// most of it, and the median tolerates two slow trials.
-pub(crate) async fn timed_power_losses(world: World) -> World {
-    const TRIALS: usize = 5;
-    const ENDPOINT_REMOVED_WITHIN: Duration = Duration::from_millis(6_500);
-    /// kube-proxy has had time to remove the endpoint.
-    const KUBE_PROXY_DELAY: Duration = Duration::from_secs(3);
-    let service = world.deploy_web_servers(&world.nodes).await;
-    let mut losses = Vec::new();
-    for trial in 0..TRIALS {
-        let node = world.victim(trial);
-        losses.push(PowerLoss::measure(&world, &node, service).await);
-        world.wait_marked(node.name()).await;
-        world.power_on_and_rejoin(&node).await;
-        world.wait_endpoint(&node, true).await;
-    }
-    let times: Vec<_> = losses.iter().map(|loss| loss.endpoint_gone).collect();
-    let failed: Vec<_> = losses
-        .iter()
-        .map(|loss| loss.failed_requests.len())
-        .collect();
-    eprintln!("power loss to endpoint gone: {times:.1?}; failed requests: {failed:?}");
-    assert!(
-        median(times.clone()).unwrap() <= ENDPOINT_REMOVED_WITHIN,
-        "{times:?}"
-    );
-    assert!(
-        failed.iter().any(|count| *count > 0),
-        "no request ever went to the dead node"
-    );
-    let late = |loss: &PowerLoss| {
-        let failed = loss.failed_requests.iter();
-        failed
-            .filter(|sent| **sent > loss.endpoint_gone + KUBE_PROXY_DELAY)
-            .count()
-    };
-    assert_eq!(median(losses.iter().map(late)), Some(0), "{losses:?}");
     world
 }
 

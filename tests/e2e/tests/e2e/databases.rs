@@ -1,6 +1,4 @@
-//! With default settings, a pod whose readiness starts a failover waits for its Node.
-
-pub(crate) mod proven_off;
+//! Even with `nodeMarkDelay=0s`, a pod whose readiness starts a failover delays the mark of its Node, and waits for it.
 
 use std::time::Duration;
 
@@ -8,7 +6,7 @@ use anyhow::Result;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
 use kube::Api;
-use swimlet_e2e::connections::{App, Protocol, Trial, Workload, cleaner_flags, wait_for_cleaners};
+use swimlet_e2e::connections::{App, Protocol, Workload, cleaner_flags, wait_for_cleaners};
 use swimlet_e2e::{MarkCounter, Mode, SOON, Setup, World, is_ready};
 use swimlet_protocol::Role;
 use swimlet_rig::{Node, consistently, eventually};
@@ -17,16 +15,15 @@ use tokio::time::Instant;
 use crate::mark_delay::wait_for_renewal;
 use crate::plugin::admin_output;
 
-/// The time in which other pods leave their Services.
+/// The time in which replicas leave their Services.
 const ENDPOINT_REMOVED_BY: Duration = Duration::from_millis(6_500);
 /// A probe that was under way when the node crashed dates the failure a little before 40 s.
 const MARKED_FROM: Duration = Duration::from_millis(39_500);
 const MARKED_BY: Duration = Duration::from_secs(45);
 const PROTOCOLS: &[Protocol] = &[Protocol::Http2, Protocol::Stream];
 
-/// Six nodes with the connection cleaner. The three without an aggregator run a web server.
-pub(crate) async fn cluster() -> World {
-    let mut setup = Setup::new(6, 1);
+/// A cluster with the connection cleaner. The nodes without an aggregator run a web server.
+pub(crate) async fn cluster(mut setup: Setup) -> World {
     setup.options.dual_stack = true;
     let world = World::without_swimlet(setup).await;
     world.install_with(cleaner_flags(Mode::Enforce)).await;
@@ -39,7 +36,7 @@ pub(crate) async fn cluster() -> World {
 pub(crate) async fn unplugged(world: World) -> World {
     const OUTAGE: Duration = Duration::from_secs(30);
     let (node, marks) = (world.victim(0), MarkCounter::start(&world));
-    let trial = connect(&world, &node).await;
+    let trial = workload(&world).await.connect(&world, node.name()).await;
     let database = start_database(&world, &node).await;
     let stays_ready = async |until: Instant| {
         let left = until.saturating_duration_since(Instant::now());
@@ -54,7 +51,7 @@ pub(crate) async fn unplugged(world: World) -> World {
     node.link_down().unwrap();
     world.wait_endpoint(&node, false).await;
     let left = cut.elapsed();
-    eprintln!("cable out for {OUTAGE:?}: the other pod left after {left:.1?}");
+    eprintln!("cable out for {OUTAGE:?}: the replica left after {left:.1?}");
     stays_ready(cut + OUTAGE).await;
     node.link_up().unwrap();
     stays_ready(cut + MARKED_BY).await;
@@ -118,12 +115,11 @@ pub(crate) async fn all_aggregators_crash(world: World) -> World {
     world
 }
 
-/// Connects clients on another node to the server on `node`.
-async fn connect(world: &World, node: &Node) -> Trial {
+/// Clients on the second node, and a server that survives on the first.
+pub(crate) async fn workload(world: &World) -> Workload {
     wait_for_cleaners(world).await;
     let (survivor, client) = (world.nodes[0].name(), world.nodes[1].name());
-    let workload = Workload::deploy(world, PROTOCOLS, survivor, &[client]).await;
-    workload.connect(world, node.name()).await
+    Workload::deploy(world, PROTOCOLS, survivor, &[client]).await
 }
 
 /// Gives the node's server the label of CloudNativePG, and returns its name once `explain` shows it.

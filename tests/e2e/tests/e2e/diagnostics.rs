@@ -14,8 +14,7 @@ const WEBHOOK_PORT: u16 = 8_443;
 
 /// Installs swimlet on a managed cluster, and runs `doctor` while a policy keeps the aggregators from
 /// creating their CA. The API server then holds connections from their startup.
-pub(crate) async fn cluster(helm_flags: Vec<String>) -> World {
-    let mut setup = Setup::new(5, 0);
+pub(crate) async fn cluster(mut setup: Setup) -> World {
     // Kubernetes must not mark a node while swimlet cannot.
     setup.options.node_monitor_grace_period = Duration::from_mins(10);
     let world = World::without_swimlet(setup).await;
@@ -38,7 +37,7 @@ pub(crate) async fn cluster(helm_flags: Vec<String>) -> World {
             .kubectl("delete validatingadmissionpolicybinding no-ca")
             .await;
     };
-    tokio::join!(world.install_with(helm_flags), early_doctor);
+    tokio::join!(world.install_with(Vec::new()), early_doctor);
     world
 }
 

@@ -70,10 +70,10 @@ pub(crate) async fn observe_mode(world: World) -> World {
         timeline_entry(&report, "node-mark", None)["text"],
         "Kubernetes marked the Node"
     );
-    assert_eq!(
-        timeline_entry(&report, "would-mark", None)["text"],
-        "swimlet would have marked the Node"
-    );
+    for (stage, marked) in [("would-mark", "pods"), ("would-mark-node", "Node")] {
+        let text = format!("swimlet would have marked the {marked}");
+        assert_eq!(timeline_entry(&report, stage, None)["text"], text);
+    }
     assert_eq!(slow_stages(&report), ["pod-mark", "open-connection"]);
     world.power_on_and_rejoin(victim.unwrap()).await;
     world.wait_healthy().await;
@@ -179,7 +179,7 @@ async fn run_drill_and_compare(world: &World, victim: &Node, server: &Node) -> V
     report
 }
 
-async fn start_drill(world: &World, victim: &Node) -> Child {
+pub(crate) async fn start_drill(world: &World, victim: &Node) -> Child {
     let kubeconfig = world.control_plane.kubeconfig(&User::Admin).await.unwrap();
     let mut drill = Command::new(&Release::current().program);
     drill.env_clear().env("KUBECONFIG", kubeconfig);
@@ -188,7 +188,7 @@ async fn start_drill(world: &World, victim: &Node) -> Child {
     drill.kill_on_drop(true).spawn().unwrap()
 }
 
-async fn read_until(lines: &mut Lines<BufReader<ChildStderr>>, start: &str) {
+pub(crate) async fn read_until(lines: &mut Lines<BufReader<ChildStderr>>, start: &str) {
     let mut line = String::new();
     while !line.starts_with(start) {
         line = lines.next_line().await.unwrap().expect("the drill ended");
@@ -262,7 +262,11 @@ async fn failed_connects(service: SocketAddr, running: &mpsc::Sender<()>) -> Vec
     requests.join_all().await.into_iter().flatten().collect()
 }
 
-fn timeline_entry<'a>(report: &'a Value, stage: &str, client: Option<&str>) -> &'a Value {
+pub(crate) fn timeline_entry<'a>(
+    report: &'a Value,
+    stage: &str,
+    client: Option<&str>,
+) -> &'a Value {
     let mut entries = report["timeline"].as_array().unwrap().iter();
     entries
         .find(|entry| entry["stage"] == stage && entry["client"].as_str() == client)

@@ -6,8 +6,8 @@ use anyhow::ensure;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use kube::{Api, ResourceExt};
 use serde_json::{Value, json};
-use swimlet_cluster::heartbeats::{HEARTBEAT_TOLERATION, request_patch};
-use swimlet_e2e::{MarkCounter, Mode, NAMESPACE, Release, SOON, Setup, World};
+use swimlet_cluster::{HEARTBEAT_TOLERATION, request_patch};
+use swimlet_e2e::{MarkCounter, NAMESPACE, Release, SOON, World};
 use swimlet_protocol::Role;
 use swimlet_rig::{User, consistently, eventually};
 
@@ -15,60 +15,6 @@ use crate::chart;
 
 /// Longer than the eviction would take if a request wrote its bare generation.
 const LONGER_THAN_AN_EVICTION: Duration = Duration::from_secs(6);
-
-/// A cluster in which a namespace without a label forbids the host network.
-async fn under_baseline_pod_security() -> World {
-    let mut setup = Setup::new(4, 1);
-    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/baseline.yaml");
-    let flag = format!("--admission-control-config-file={file}");
-    setup.options.api_server_flags.push(flag);
-    let world = World::without_swimlet(setup).await;
-    let host_network = r#"--overrides={"spec": {"hostNetwork": true}}"#;
-    let run = [
-        "run",
-        "probe",
-        "--image=x",
-        "--dry-run=server",
-        host_network,
-    ];
-    let refusal = world.try_kubectl(&run).await.unwrap_err();
-    assert!(
-        refusal.to_string().contains("violates PodSecurity"),
-        "{refusal}"
-    );
-    world
-}
-
-/// A fresh installation forms its mesh under Pod Security, and although no CoreDNS pod ever runs.
-pub(crate) async fn cluster_without_dns() -> World {
-    let world = under_baseline_pod_security().await;
-    let nowhere = json!({"spec": {"template": {"spec": {"nodeSelector": {"no": "node"}}}}});
-    world
-        .kubectl(&format!(
-            "-n kube-system patch daemonset coredns -p {nowhere}"
-        ))
-        .await;
-    eventually(2 * SOON, "CoreDNS to stop", async || {
-        let pods = world
-            .kubectl("-n kube-system get pods -l k8s-app=kube-dns -o name")
-            .await;
-        Ok(pods.trim().is_empty().then_some(()))
-    })
-    .await
-    .unwrap();
-    let took = world.install(Release::current(), Mode::Enforce).await;
-    eprintln!("the agents were ready {took:.1?} after helm install began; the target is 30 s");
-    world.wait_healthy().await;
-    // An agent that starts without the CA can wait 90 s for its kubelet to refresh the volume.
-    for node in &world.nodes {
-        let log = world.log(Role::Agent, node).await;
-        assert!(
-            log.contains("obtained a new") && !log.contains("no CA yet"),
-            "{log}"
-        );
-    }
-    world
-}
 
 /// Admission has removed the keyed toleration, so the request changes the one that this taint uses.
 pub(crate) async fn tainted_node(world: World) -> World {

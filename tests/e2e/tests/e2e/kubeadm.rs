@@ -64,9 +64,11 @@ impl Run {
     async fn install(&mut self) {
         let (world, release) = (&self.world, Release::current());
         world.control_plane.load_image(&release.archive).unwrap();
+        expect_refusal(world, SLOW, 1, "no aggregator responds").await;
         let namespace = release.prerequisite.as_ref().unwrap().display();
         let install = release.install.join(" ");
-        let script = format!("kubectl apply -f '{namespace}' && helm {install}");
+        let script =
+            format!("kubectl apply -f '{namespace}' && helm {install} --set=nodeMarkDelay=0s");
         run_script(world, &script).await;
         // Without a pause, so that `doctor` also runs while the aggregators start.
         let passes = eventually(2 * SOON, "doctor to pass", async || {
@@ -78,24 +80,18 @@ impl Run {
         });
         let passes = passes.await;
         self.record("doctor straight after helm install", passes);
-        self.expect_advice("default Leases", "do not reduce Lease writes")
-            .await;
+        expect_refusal(&self.world, SLOW, 1, "the mode is observe").await;
 
         self.world.helm_upgrade(&["--set=mode=enforce"]).await;
         let rollout = format!("kubectl -n {NAMESPACE} rollout status deploy/swimlet-aggregator");
         run_script(&self.world, &rollout).await;
         self.world.wait_healthy().await;
-        self.expect_advice("default Leases", &format!("first set {FLAG}3m"))
-            .await;
+        self.expect_no_advice().await;
     }
 
     async fn slow_leases(&mut self) {
-        let too_early = shell(&self.world, &guide_step(SLOW, 2)).await.unwrap();
-        let refusal = String::from_utf8_lossy(&too_early.stderr);
-        assert!(
-            refusal.contains("healthy nodes would flap"),
-            "{too_early:?}"
-        );
+        expect_refusal(&self.world, SLOW, 2, "healthy nodes would flap").await;
+        wait_requirements_met(&self.world).await;
         self.change_grace_period(SLOW, 1, Some(3)).await;
         self.expect_advice("default Leases", "now set nodeLeaseDurationSeconds: 200")
             .await;
@@ -113,6 +109,7 @@ impl Run {
     }
 
     async fn leases_off(&mut self) {
+        wait_requirements_met(&self.world).await;
         self.change_grace_period(OFF, 1, Some(10)).await;
         self.expect_advice("slow Leases", "now set nodeLeaseDurationSeconds: 86400")
             .await;
@@ -174,8 +171,7 @@ impl Run {
         self.change_grace_period(RESTORE, 2, None).await;
         // The new controller manager first waits for its predecessor's Lease of 15 s.
         let would_have_marked = Instant::now() + DEFAULT_GRACE_PERIOD + SOON / 2;
-        self.expect_advice("default Leases", &format!("first set {FLAG}3m"))
-            .await;
+        self.expect_no_advice().await;
         self.crash().await;
         self.world.assert_no_member_crashed().await;
 
@@ -278,6 +274,18 @@ impl Run {
         self.expect_finding("regime", "fine", &[stage, next]).await;
     }
 
+    /// A cluster of this size should keep the defaults.
+    async fn expect_no_advice(&mut self) {
+        let found = eventually(SOON, "doctor", async || {
+            let checks = doctor(&self.world).await?;
+            let is_quiet = |check: &Value| check["name"] == "regime" && check["next"].is_null();
+            ensure!(checks.iter().any(is_quiet), "{}", json!(checks));
+            expect_check(&checks, "regime", "fine", &["default Leases"]).map(Some)
+        })
+        .await;
+        self.record("doctor gives no advice on Leases", found);
+    }
+
     /// Waits until one check of `doctor` has this health and these phrases, and none has failed.
     async fn expect_finding(&mut self, name: &str, health: &str, phrases: &[&str]) {
         let found = eventually(SOON, "doctor", async || {
@@ -330,6 +338,26 @@ async fn run_script(world: &World, script: &str) -> Output {
     let output = shell(world, script).await.unwrap();
     assert!(output.status.success(), "{script}\n{output:?}");
     output
+}
+
+async fn expect_refusal(world: &World, section: &str, step: usize, words: &str) {
+    let programs = kubectl_folder(world);
+    world.control_plane.write_ssh(&programs).unwrap();
+    let output = shell(world, &guide_step(section, step)).await.unwrap();
+    let is_explained = String::from_utf8_lossy(&output.stderr).contains(words);
+    assert!(
+        output.status.code() == Some(2) && is_explained,
+        "{output:?}"
+    );
+}
+
+async fn wait_requirements_met(world: &World) {
+    let met = eventually(2 * SOON, "the guide's requirements", async || {
+        let unmet = plugin(world, "doctor").await?["unmet_lease_requirements"].take();
+        ensure!(unmet == json!([]), "{unmet}");
+        Ok(Some(()))
+    });
+    met.await.unwrap();
 }
 
 async fn plugin(world: &World, command: &str) -> Result<Value> {

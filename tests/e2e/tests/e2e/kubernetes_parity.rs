@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::{Pod, Service};
 use kube::api::{Api, ListParams, ObjectMeta, PostParams};
 use kube::{Resource, ResourceExt};
 use serde_json::json;
-use swimlet_cluster::heartbeats::HEARTBEAT_TOLERATION;
+use swimlet_cluster::HEARTBEAT_TOLERATION;
 use swimlet_e2e::{MarkCounter, NAMESPACE, SOON, World};
 use swimlet_protocol::Role;
 use swimlet_rig::{Node, Signal, User, eventually};

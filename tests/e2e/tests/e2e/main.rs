@@ -8,18 +8,20 @@
     reason = "a test that cannot go on fails, and a long one shows its progress"
 )]
 
+mod accounts;
 mod addresses;
-mod brief_pauses;
 mod chart;
 mod connections;
 mod control_plane;
 mod crashes;
 mod databases;
+mod defaults;
 mod diagnostics;
 mod drill;
 mod echo;
 mod external;
 mod fencing;
+mod guides;
 mod habits;
 mod healthy_nodes;
 mod image;
@@ -39,8 +41,10 @@ mod pause;
 mod plugin;
 mod pod_network;
 mod policies;
+mod prometheus;
 mod proof;
 mod repair;
+mod restores;
 mod revocation;
 mod rollbacks;
 mod slow_etcd;
@@ -57,6 +61,7 @@ use swimlet_e2e::control_plane_loss::{Pings, three_servers};
 use swimlet_e2e::{Mode, Setup, World};
 
 use connections::{closed, kept};
+use defaults::{failovers, isolation, pauses, power_losses, ready_pods};
 use stage::{Scenario, Stage};
 use virtual_machine::Leases;
 
@@ -71,7 +76,8 @@ macro_rules! stages {
 
 /// Within a part of `.ci/full`, the longest stages come first. That script selects a stage by the name of
 /// its first scenario. swimlet delays marking a node that fails for the third time, so a scenario with a
-/// time limit comes early in its stage, or takes another worker.
+/// time limit comes early in its stage, or takes another worker. A stage has `nodeMarkDelay=0s` unless its
+/// [`Setup`] asks for the default.
 const STAGES: &[Stage] = stages! {
     // `.ci/run` runs these.
     fencing::cluster() => {
@@ -101,13 +107,37 @@ const STAGES: &[Stage] = stages! {
         "leases_off_a_kubelet_that_loses_the_api_server_is_marked": proof::kubelet_loses_the_api_server,
         "leases_off_a_zone_that_loses_power_is_marked": leases_off::zone_loses_power,
     }
-    diagnostics::cluster(mark_delay::helm_flags()) => {
+    diagnostics::cluster(Setup::new(5, 0).with_default_delay()) => {
         "diagnostics_work_after_an_early_doctor_and_behind_a_firewall": diagnostics::firewall,
-        "mark_delay_a_brief_outage_removes_the_endpoint_and_changes_no_node": mark_delay::cable_out,
+        "by_default_a_pause_marks_and_restores_only_replicas": mark_delay::pause,
+        "by_default_a_crash_marks_replicas_first_and_the_node_later": mark_delay::crash,
     }
     // Last, so that few other clusters start while it measures.
     control_plane::with_cleaner() => {
         "control_plane_loss_requests_and_watches_recover": control_plane::one_loss,
+    }
+
+    // The part `defaults`: the times that the README promises.
+    defaults::cluster(Setup::new(6, 1)) => {
+        "full_defaults_a_live_node_without_peers_is_not_marked_in_ten_trials": isolation::ten_trials,
+        "full_defaults_a_replica_leaves_in_4_s_and_2_5_times_as_soon_as_with_tuned_kubernetes": power_losses::beside_tuned_kubernetes,
+    }
+    failovers::cluster() => {
+        "full_defaults_a_fence_device_that_reports_on_keeps_the_delay": failovers::device_reports_on,
+        "full_defaults_a_failover_is_as_fast_as_without_a_delay_if_the_power_is_off": failovers::power_is_off,
+        "full_defaults_a_failover_is_at_most_35_s_later_if_the_power_is_on": failovers::power_is_on,
+    }
+    defaults::cluster(Setup::new(6, 0)) => {
+        "full_defaults_pauses_of_8_20_and_33_s_do_no_damage": pauses::do_no_damage,
+        "full_defaults_no_ready_pod_stays_on_a_node_that_fails_again_under_its_mark": ready_pods::node_fails_again,
+        "full_defaults_no_ready_pod_stays_when_the_kubelet_dies_after_a_restore": ready_pods::kubelet_dies,
+        "full_defaults_no_ready_pod_stays_when_writes_are_paused_after_a_restore": ready_pods::writes_are_paused,
+    }
+    failovers::cluster_with_cleaner() => {
+        "full_defaults_clients_of_a_replica_recover_as_fast_as_without_a_delay": failovers::clients_of_a_replica,
+    }
+    defaults::cluster(leases_off::setup(6)) => {
+        "full_defaults_with_leases_off_a_node_is_marked_within_45_s": power_losses::with_leases_off,
     }
 
     // The part `guides`.
@@ -119,6 +149,10 @@ const STAGES: &[Stage] = stages! {
     }
     echo::cluster_with_cleaner(Setup::new(5, 0)) => {
         "full_week_of_maintenance_does_no_harm_and_a_crash_still_fails_over": week::maintenance_then_crash,
+    }
+    guides::cluster() => {
+        "full_guides_install_enforce_and_uninstall_with_helm": guides::with_helm,
+        "full_guides_install_enforce_and_uninstall_with_kustomize": guides::with_kustomize,
     }
     rollbacks::cluster() => {
         "full_rollback_of_etcd_is_reported_and_the_runbook_fixes_it": rollbacks::etcd_restored,
@@ -201,6 +235,11 @@ const STAGES: &[Stage] = stages! {
         "full_observe_mode_distinguishes_a_live_node_from_a_brief_outage": observe::live_node_and_brief_outage,
     }
 
+    // The part `accounts`.
+    World::start(Setup::new(6, 1).with_default_delay(), Mode::Enforce) => {
+        "full_accounts_of_four_incidents_agree_on_every_surface": accounts::four_incidents,
+    }
+
     // The part `fencing`.
     fencing::cluster() => {
         "full_fencing_a_crashed_node_is_released_and_returns": fencing::crash,
@@ -210,10 +249,6 @@ const STAGES: &[Stage] = stages! {
         "full_repair_a_node_with_a_dead_kubelet_is_power_cycled": repair::dead_kubelet,
         "full_repair_a_crashed_node_is_deleted_once": repair::released_node_is_deleted,
         "full_fencing_waits_for_an_operator_if_the_bmc_is_down": fencing::operator_confirms,
-    }
-    databases::proven_off::cluster() => {
-        "full_fencing_keeps_a_node_mark_delay_while_the_power_is_on": databases::proven_off::device_reports_on,
-        "full_fencing_fails_over_as_fast_with_a_node_mark_delay_as_without": databases::proven_off::device_reports_off,
     }
     fencing::cluster_with_agents_image() => {
         "full_fencing_works_with_the_images_ipmi_snmp_and_rest_agents": fencing::agents_from_the_image,
@@ -229,7 +264,7 @@ const STAGES: &[Stage] = stages! {
         "full_connections_stay_when_a_kubelet_dies": kept::dead_kubelet,
         "full_connections_are_closed_although_the_node_is_deleted": closed::node_deleted,
     }
-    databases::cluster() => {
+    databases::cluster(Setup::new(6, 1)) => {
         "full_databases_wait_and_keep_their_connections_in_a_brief_outage": databases::unplugged,
         "full_databases_wait_at_most_45_s_and_delay_no_other_node": databases::power_losses,
         "full_databases_wait_for_kubernetes_if_swimlet_stops": databases::all_aggregators_crash,
@@ -246,23 +281,12 @@ const STAGES: &[Stage] = stages! {
     }
 
     // The part `timings`.
-    brief_pauses::cluster() => {
-        "full_timing_pods_return_within_2_s_of_a_paused_host": brief_pauses::pods_return,
-        "full_timing_a_container_that_dies_in_a_pause_is_not_ready_at_its_first_report": brief_pauses::container_dies,
-        "full_timing_pods_leave_within_60_s_of_a_pause_in_which_their_kubelet_fails": brief_pauses::kubelets_fail,
-        "full_timing_no_pod_is_restored_after_a_reboot": brief_pauses::reboot,
-        "full_timing_no_pod_is_restored_on_a_fenced_node": brief_pauses::fenced,
-        "full_timing_pauses_change_no_node_with_a_node_mark_delay": brief_pauses::fast_with_a_delay,
-    }
     control_plane::with_cleaner() => {
         "full_timing_control_plane_losses_requests_recover_in_9_s_and_watches_in_11_s": control_plane::repeated_losses,
     }
     without_bmc::cluster() => {
         "full_without_bmc_the_guides_recipes_are_valid": without_bmc::recipes_are_valid,
         "full_without_bmc_proxmox_or_a_plug_moves_a_pod_within_10_s": without_bmc::crashes,
-    }
-    enforcing(6, 3) => {
-        "full_timing_pods_leave_their_service_within_6_5_s_of_a_power_loss": crashes::timed_power_losses,
     }
 
     // The part `vm`.
@@ -285,13 +309,19 @@ const STAGES: &[Stage] = stages! {
         "full_pod_network_with_an_mtu_black_hole_names_the_node": pod_network::mtu_black_hole,
         "full_pod_network_has_no_finding_for_a_rollout_or_a_dead_host": pod_network::rollout_and_dead_host,
     }
-    install::cluster_without_dns() => {
+    restores::cluster() => {
+        "full_restore_a_container_that_dies_in_a_pause_is_not_ready_at_its_first_report": restores::container_dies,
+        "full_restore_a_replica_leaves_again_if_its_kubelet_has_lost_the_api_server": restores::kubelet_is_cut_off,
+        "full_restore_is_left_to_the_kubelet_after_a_reboot": restores::reboot,
+        "full_restore_is_left_to_the_kubelet_under_a_marked_node": restores::marked_node,
+    }
+    enforcing(4, 1) => {
         "full_install_a_request_on_a_tainted_node_is_echoed_and_evicts_nothing": install::tainted_node,
         "full_install_force_replace_keeps_the_ca": install::force_replace,
-        "full_install_without_dns_a_crash_is_marked": install::crash,
+        "full_install_a_crash_is_marked_afterwards": install::crash,
         "full_diagnostics_fix_a_replaced_signing_key": install::replaced_signing_key,
     }
-    diagnostics::cluster(Vec::new()) => {
+    diagnostics::cluster(Setup::new(5, 0)) => {
         "full_diagnostics_name_and_fix_a_webhook_that_blocks_marks": diagnostics::mutating_webhook,
         "full_diagnostics_fix_a_missing_binding_and_replaced_service_accounts": diagnostics::missing_binding_and_accounts,
     }

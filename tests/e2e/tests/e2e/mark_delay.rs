@@ -1,95 +1,85 @@
-//! With `nodeMarkDelay`, a failed node's pods leave their Services first, and its Node is marked later.
+//! By default, a failed node's replicas leave their Services first. Its Node and its other pods follow after 40 s.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
-use kube::Api;
+use kube::{Api, ResourceExt};
 use swimlet_e2e::{MarkCounter, SOON, World};
 use swimlet_protocol::Role;
-use swimlet_rig::{Node, consistently, eventually};
+use swimlet_rig::{Node, eventually};
 use tokio::time::Instant;
 
-const DELAY: Duration = Duration::from_secs(40);
-/// By then swimlet has marked a Node whose failure lasted.
-const MARKED_BY: Duration = Duration::from_secs(50);
+/// No Node is marked sooner after its failure.
+pub(crate) const MARKED_FROM: Duration = Duration::from_secs(35);
 
-pub(crate) fn helm_flags() -> Vec<String> {
-    vec![format!("--set=nodeMarkDelay={}s", DELAY.as_secs())]
-}
-
-/// A cable is out for 20 s. The pod leaves its Service and returns, and the Node never changes.
-pub(crate) async fn cable_out(world: World) -> World {
+/// A host is paused until its replica has left the Service. The leader restores it, and the Node never changes.
+pub(crate) async fn pause(world: World) -> World {
     let node = world.victim(0);
-    world
-        .deploy_web_servers(&[node.clone(), world.victim(1)])
-        .await;
-    unplug_for(&world, &node, Duration::from_secs(20)).await;
+    world.deploy_web_servers(world.workers()).await;
+    let (marks, since) = (MarkCounter::start(&world), Timestamp::now());
+    node.suspend().unwrap();
+    world.wait_endpoint(&node, false).await;
+    // Otherwise the kubelet may restore the pod before the leader does.
+    node.block_root_from(world.address()).unwrap();
+    node.resume().unwrap();
+    world.wait_endpoint(&node, true).await;
+    node.clear_firewall().unwrap();
+    for status in ["False", "True"] {
+        assert_eq!(world.pods_set_to(status, since), only_replica(&node));
+    }
     let event = world
         .wait_event("Node", node.name(), "NodeMarkDelayed")
         .await;
     assert_eq!(event.type_.as_deref(), Some("Warning"));
-    assert_eq!(
-        world.metric_sum("swimlet_mark_delayed_nodes").await as u32,
-        0
-    );
+    world.wait_healthy().await;
+    marks.assert_at_most(&world, &[]);
     world
 }
 
-/// Pulls a node's cable, and checks that its Node stays unchanged until after the delay.
-async fn unplug_for(world: &World, node: &Node, lasts: Duration) {
-    let (name, marks) = (node.name(), MarkCounter::start(world));
-    let transition = world
-        .ready_condition(name)
+/// The other worker loses power. Its agent's pod is no replica, and so waits for the Node.
+pub(crate) async fn crash(world: World) -> World {
+    let node = world.victim(1);
+    if world.nodes_with_ready_endpoints().await.unwrap().is_empty() {
+        world.deploy_web_servers(world.workers()).await;
+    }
+    let agent = world.pod(Role::Agent, &node).await.unwrap().name_any();
+    let (marks, since, crashed) = (MarkCounter::start(&world), Timestamp::now(), Instant::now());
+    world.cut_power(&node);
+    world.wait_endpoint(&node, false).await;
+    let left = crashed.elapsed();
+    assert_eq!(world.pods_set_to("False", since), only_replica(&node));
+    marks.assert_at_most(&world, &[]);
+
+    world.wait_marked(node.name()).await;
+    let marked = crashed.elapsed();
+    eprintln!("the replica left after {left:.1?}, and the Node was marked after {marked:.1?}");
+    assert!(marked >= MARKED_FROM, "{marked:?}");
+    let follows = async || Ok(world.pods_set_to("False", since).take(&agent));
+    eventually(SOON, "the mark of the other pod", follows)
         .await
-        .unwrap()
-        .last_transition_time;
-    let stays_ready = async |until: Instant| {
-        let left = until.saturating_duration_since(Instant::now());
-        let is_unchanged = async || {
-            let ready = world.ready_condition(name).await?;
-            let is_same = ready.status == "True" && ready.last_transition_time == transition;
-            Ok(is_same && world.unreachable_taints(name).await?.is_empty())
-        };
-        consistently(left, "a Ready Node without taints", is_unchanged)
-            .await
-            .unwrap();
-    };
-    let agent = world.pod(Role::Agent, node).await.unwrap();
-    let cut = Instant::now();
-    node.link_down().unwrap();
-    world.wait_endpoint(node, false).await;
-    let left = cut.elapsed();
-    stays_ready(cut + lasts).await;
-    node.link_up().unwrap();
-    let plugged = Instant::now();
-    wait_for_echo(world, node, agent.metadata.generation).await;
-    let reconnected = plugged.elapsed();
-    world.wait_endpoint(node, true).await;
-    eprintln!(
-        "cable out for {lasts:?}: the endpoint left after {left:.1?}; from the cable's return, the kubelet \
-         reconnected after {reconnected:.1?} and the endpoint was ready after {:.1?}",
-        plugged.elapsed()
-    );
-    stays_ready(cut + MARKED_BY).await;
-    world.wait_healthy().await;
-    marks.assert_at_most(world, &[]);
+        .unwrap();
+    // The paused node's delay has run out by now too.
+    marks.assert_at_most(&world, &[(node.name(), 1)]);
+    world
 }
 
-/// Waits until the kubelet has answered a heartbeat request that raised its agent pod past `generation`.
-async fn wait_for_echo(world: &World, node: &Node, generation: Option<i64>) {
-    let has_echoed = async || {
-        let pod = world.pod(Role::Agent, node).await?;
-        let observed = pod.status.and_then(|status| status.observed_generation);
-        Ok((observed > generation).then_some(()))
-    };
-    eventually(SOON, "an echo", has_echoed).await.unwrap();
+fn only_replica(node: &Node) -> BTreeSet<String> {
+    BTreeSet::from([format!("web-{}", node.name())])
 }
 
+/// Kubernetes counts its grace period from the last renewal, so it marks no Node within 50 s of this.
 pub(crate) async fn wait_for_renewal(world: &World, node: &Node) {
-    let leases = Api::<Lease>::namespaced(world.client.clone(), "kube-node-lease");
-    let before = leases.get(node.name()).await.unwrap().spec;
-    let is_renewed = async || Ok((leases.get(node.name()).await?.spec != before).then_some(()));
+    let before = last_renewal(world, node).await;
+    let is_renewed = async || Ok((last_renewal(world, node).await != before).then_some(()));
     eventually(SOON, "a Lease renewal", is_renewed)
         .await
         .unwrap();
+}
+
+pub(crate) async fn last_renewal(world: &World, node: &Node) -> Timestamp {
+    let leases = Api::<Lease>::namespaced(world.client.clone(), "kube-node-lease");
+    let lease = leases.get(node.name()).await.unwrap();
+    lease.spec.unwrap().renew_time.unwrap().0
 }

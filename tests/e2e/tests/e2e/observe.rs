@@ -39,7 +39,7 @@ pub(crate) async fn worker_crashes(world: World) -> World {
     assert_eq!(ready.reason.as_deref(), Some("NodeStatusUnknown"));
     let writes = world.node_and_pod_writes();
     assert!(writes.is_empty(), "observe mode wrote: {writes:?}");
-    // The README's installation turns them on, so that it reports what enforce mode would do.
+    // They are on by default, so that observe mode reports what enforce mode would do.
     assert!(world.heartbeat_requests_to(&node).await > 0);
     world.power_on_and_rejoin(&node).await;
     let failure = json!({ "outcome": "failure", "enforced": false, "open": false });

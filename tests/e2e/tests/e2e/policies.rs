@@ -35,7 +35,7 @@ pub(crate) async fn overlapping_pools(world: World) -> World {
     world
 }
 
-async fn apply_policy(world: &World, name: &str, mode: &str, nodes: &[&str]) {
+pub(crate) async fn apply_policy(world: &World, name: &str, mode: &str, nodes: &[&str]) {
     let hosts = json!({ "key": "kubernetes.io/hostname", "operator": "In", "values": nodes });
     let policy = json!({
         "apiVersion": "swimlet.dev/v1alpha1",

@@ -15,14 +15,14 @@ use tokio::task::JoinSet;
 
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(3);
 
-pub(super) struct Prometheus {
+pub(crate) struct Prometheus {
     url: String,
     _discovery: JoinSet<std::io::Result<()>>,
 }
 
 impl Prometheus {
     /// Runs it beside the control plane, where it reaches every pod and no drain moves it.
-    pub(super) async fn start(world: &World) -> Self {
+    pub(crate) async fn start(world: &World) -> Self {
         let (host, shipped) = (
             world.control_plane.host(),
             repository().join("daemonset/monitoring"),
@@ -58,16 +58,21 @@ impl Prometheus {
     }
 
     /// Returns one line for each series of the result.
-    pub(super) fn query(&self, expression: &str) -> String {
+    pub(crate) fn query(&self, expression: &str) -> String {
+        self.try_query(expression).unwrap()
+    }
+
+    /// Fails while Prometheus starts.
+    pub(crate) fn try_query(&self, expression: &str) -> anyhow::Result<String> {
         let mut promtool = Command::new("promtool");
         promtool
             .env("NO_PROXY", "*")
             .args(["query", "instant", &self.url, expression]);
-        output_of(&mut promtool).unwrap().trim().to_owned()
+        Ok(output_of(&mut promtool)?.trim().to_owned())
     }
 
     /// The alerts of that severity which have fired at any time.
-    pub(super) fn fired(&self, severity: &str) -> String {
+    pub(crate) fn fired(&self, severity: &str) -> String {
         let alerts = format!(r#"ALERTS{{alertstate="firing",severity="{severity}"}}"#);
         self.query(&format!(
             "count by (alertname) (max_over_time({alerts}[1d]))"

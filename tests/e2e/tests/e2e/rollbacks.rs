@@ -67,8 +67,8 @@ pub(crate) async fn etcd_restored(mut world: World) -> World {
     wait_output(&world, &["explain", bumped.name()], "Restart its kubelet").await;
     wait_output(&world, &["doctor"], "node-4. Restart the kubelet").await;
     wait_metric(&world, NOT_REVERTED, 2).await;
-    // The leader has restored the pod, and the Lease's renewals keep it Ready under the marked Node.
-    assert!(world.is_web_pod_ready(&restarted).await.unwrap());
+    // Only the kubelet restores a pod under a marked Node, and its cache hides that mark too.
+    assert!(!world.is_web_pod_ready(&restarted).await.unwrap());
 
     annotate_lease(&world, "swimlet.dev/pause=restore").await;
     restarted.restart_kubelet().unwrap();
@@ -137,7 +137,7 @@ pub(crate) async fn to_observe(world: World) -> World {
         began.elapsed()
     );
 
-    // The README's installation sends heartbeat requests in observe mode too.
+    // Observe mode sends heartbeat requests too.
     let writes = || world.node_and_pod_writes().len();
     wait_output(&world, &["status"], "Mode observe").await;
     let (written, victim) = (writes(), world.victim(0));

@@ -1,8 +1,6 @@
 //! A week of routine work, with enforce mode, fencing, the connection cleaner and Prometheus. No step
 //! may cause a power command, close a connection to a live pod, or fire a critical alert.
 
-mod prometheus;
-
 use std::io::{ErrorKind, Read};
 use std::net::TcpStream;
 use std::process::Command;
@@ -13,12 +11,12 @@ use k8s_openapi::api::apps::v1::DaemonSet;
 use kube::api::{Api, ListParams};
 use serde_json::{Value, json};
 use swimlet_e2e::fencing::{self, Bmcs, Kind, PASSWORD, Workload};
-use swimlet_e2e::{MarkCounter, NAMESPACE, Release, SOON, World, kubectl_folder};
+use swimlet_e2e::{MarkCounter, NAMESPACE, Release, SOON, World};
 use swimlet_protocol::Role;
-use swimlet_rig::{Node, NodeSpec, User, eventually, output_of};
+use swimlet_rig::{Node, NodeSpec, eventually};
 use tokio::time::{Instant, sleep};
 
-use self::prometheus::Prometheus;
+use crate::prometheus::Prometheus;
 use crate::{echo, plugin};
 
 /// The last one joins during the week.
@@ -248,24 +246,14 @@ impl Week {
             .kubectl(&format!("-n {NAMESPACE} rollout status deployment"))
             .await;
 
-        let admin = self
-            .world
-            .control_plane
-            .kubeconfig(&User::Admin)
-            .await
-            .unwrap();
         for finding in self.blocked_rollouts().await {
             assert!(
                 finding["reason"].to_string().contains(down.name()),
                 "{finding}"
             );
-            let mut shell = Command::new("/bin/sh");
-            shell
-                .env_clear()
-                .env("PATH", kubectl_folder(&self.world))
-                .env("KUBECONFIG", &admin);
-            shell.env("HOME", self.world.control_plane.folder());
-            output_of(shell.args(["-c", finding["next"].as_str().unwrap()])).unwrap();
+            let command = finding["next"].as_str().unwrap();
+            let (_, value) = command.split_once(" --reuse-values --set ").unwrap();
+            self.world.helm_upgrade(&["--set", value]).await;
         }
         self.wait_daemon_sets(1).await;
         assert_eq!(self.blocked_rollouts().await, Vec::<Value>::new());

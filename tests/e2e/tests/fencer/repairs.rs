@@ -6,8 +6,7 @@ use serde_json::{Value, json};
 use swimlet_e2e::fencing::{TAINT, wait_fence};
 use swimlet_e2e::{NAMESPACE, SOON};
 use swimlet_fixtures::control_plane::{self, base};
-use swimlet_policy::CONTROL_PLANE_LABELS;
-use swimlet_policy::Phase::{Aborted, Pending, Released};
+use swimlet_policy::{CONTROL_PLANE_LABELS, Phase::Aborted, Phase::Pending, Phase::Released};
 use swimlet_rig::{User, consistently, eventually};
 
 use crate::lab::Lab;

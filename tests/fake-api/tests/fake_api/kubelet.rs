@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use swimlet_standin::{HollowKubelet, HollowPod, KubeletSpec, Standin};
-use swimlet_transport::check::accept_any_certificate;
+use swimlet_fake_api::{FakeApi, HollowKubelet, HollowPod, KubeletSpec};
+use swimlet_transport::accept_any_certificate;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::support::{standin, within};
+use crate::support::{fake_api, within};
 
 /// A kubelet with a period of 20 ms instead of 10 s.
 fn hasty(name: &str) -> KubeletSpec {
@@ -27,19 +27,19 @@ fn hasty(name: &str) -> KubeletSpec {
     }
 }
 
-async fn started(standin: &Standin, name: &str) -> HollowKubelet {
-    standin.kubelet(hasty(name)).await.expect("starts")
+async fn started(fake_api: &FakeApi, name: &str) -> HollowKubelet {
+    fake_api.kubelet(hasty(name)).await.expect("starts")
 }
 
 /// Guards the demo's exit after a node died in the middle of a port check.
 #[tokio::test]
 async fn a_connection_to_a_silent_port_does_not_block_shutdown() {
-    let standin = standin().await;
-    let kubelet = started(&standin, "n1").await;
+    let fake_api = fake_api().await;
+    let kubelet = started(&fake_api, "n1").await;
     let address = SocketAddr::from(([127, 0, 0, 1], kubelet.port()));
     let _open = within("an answer", probe(address)).await.expect("serves");
     kubelet.stop().await.expect("dies");
-    within("the shutdown", standin.shutdown()).await;
+    within("the shutdown", fake_api.shutdown()).await;
 }
 
 /// Connects with TLS, asks for /healthz, and returns the connection if the answer is 401.

@@ -5,13 +5,13 @@ use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use kube::api::{Api, PostParams};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use swimlet_standin::{Options, Standin};
+use swimlet_fake_api::{FakeApi, Options};
 
 /// Far beyond what anything here takes, so that only a hang reaches it.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 
-pub(crate) async fn standin() -> Standin {
-    Standin::start(Options::default()).await.expect("starts")
+pub(crate) async fn fake_api() -> FakeApi {
+    FakeApi::start(Options::default()).await.expect("starts")
 }
 
 pub(crate) fn object<T: DeserializeOwned>(json: Value) -> T {
@@ -24,8 +24,8 @@ pub(crate) async fn within<T>(what: &str, waiting: impl Future<Output = T>) -> T
         .unwrap_or_else(|_| panic!("never happened: {what}"))
 }
 
-pub(crate) fn nodes(standin: &Standin) -> Api<Node> {
-    Api::all(standin.client_named("test").expect("client"))
+pub(crate) fn nodes(fake_api: &FakeApi) -> Api<Node> {
+    Api::all(fake_api.client_named("test").expect("client"))
 }
 
 /// A Node with two conditions, as a kubelet would have written it an hour ago.

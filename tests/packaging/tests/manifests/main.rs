@@ -202,7 +202,7 @@ fn probes_opt_out_of_service_meshes_beside_the_users_metadata() {
 
 /// A null removes the chart's default, as `--reuse-values` from an older chart does.
 #[test]
-fn heartbeat_requests_default_to_auto_and_a_change_replaces_only_the_aggregators() {
+fn heartbeat_requests_default_to_always_and_a_change_replaces_only_the_aggregators() {
     let render = |value: Value| {
         let values = json!({"heartbeatRequests": value}).to_string();
         by_name(template(&values).unwrap())
@@ -210,7 +210,7 @@ fn heartbeat_requests_default_to_auto_and_a_change_replaces_only_the_aggregators
     let (default, never) = (by_name(template("{}").unwrap()), render(json!("never")));
     assert_same("without the value", &default, &render(Value::Null));
     let config = "ConfigMap/swimlet-system/swimlet";
-    assert_eq!(default[config]["data"]["heartbeat-requests"], "auto");
+    assert_eq!(default[config]["data"]["heartbeat-requests"], "always");
     assert_eq!(never[config]["data"]["heartbeat-requests"], "never");
     let changed = default.keys().filter(|name| default[*name] != never[*name]);
     let aggregator = "Deployment/swimlet-system/swimlet-aggregator";
@@ -236,13 +236,14 @@ fn the_node_mark_delay_is_a_bounded_duration_and_replaces_only_the_aggregators()
     let render = |value: Value| template(&json!({"nodeMarkDelay": value}).to_string()).map(by_name);
     let default = by_name(template("{}").unwrap());
     assert_same("without the value", &default, &render(Value::Null).unwrap());
-    assert_same("with the number 0", &default, &render(json!(0)).unwrap());
-    let delayed = render(json!("40s")).unwrap();
+    let at_once = render(json!("0s")).unwrap();
+    assert_same("with the number 0", &at_once, &render(json!(0)).unwrap());
     let config = "ConfigMap/swimlet-system/swimlet";
-    assert_eq!(delayed[config]["data"]["node-mark-delay"], "40s");
+    assert_eq!(default[config]["data"]["node-mark-delay"], "40s");
+    assert_eq!(at_once[config]["data"]["node-mark-delay"], "0s");
     let changed = default
         .keys()
-        .filter(|name| default[*name] != delayed[*name]);
+        .filter(|name| default[*name] != at_once[*name]);
     let aggregator = "Deployment/swimlet-system/swimlet-aggregator";
     assert_eq!(changed.collect::<Vec<_>>(), [config, aggregator]);
     for invalid in [json!(40), json!("40"), json!("301s"), json!("6m")] {
@@ -390,6 +391,17 @@ fn monitoring_labels_reach_the_prometheus_operators_objects() {
             "PrometheusRule"
         ]
     );
+}
+
+#[test]
+fn the_runbooks_address_reaches_every_alert_and_the_dashboard() {
+    let with = |url: &str| template(&json!({"monitoring": true, "runbookUrl": url}).to_string());
+    let text = json!(with("https://wiki.test/a?b=c&d").unwrap()).to_string();
+    assert!(text.contains("https://wiki.test/a?b=c&d#swimletnodedown"));
+    assert!(!text.contains("/blob/main/docs/operate/alerts.md"));
+    for url in ["wiki.test", "https://wiki.test/#a", "https://wiki.test/{{"] {
+        assert!(with(url).is_err(), "{url}");
+    }
 }
 
 /// In another namespace nothing points to the usual one, and the chart does not own the namespace.

@@ -1,61 +1,121 @@
-//! A fence device that reports `Off` ends a node mark delay, and one that reports `On` does not.
+//! What the default delay costs a failover and a replica's clients. Each worker fails once without a delay and once
+//! with it, and the medians tolerate one slow trial.
 
 use std::process::Command;
 use std::time::Duration;
 
 use kube::ResourceExt;
-use serde_json::json;
+use serde_json::{Value, json};
+use swimlet_e2e::connections::{Client, cut_power};
 use swimlet_e2e::fencing::{self, Bmcs, Kind, Workload};
-use swimlet_e2e::{NAMESPACE, World, median};
+use swimlet_e2e::{NAMESPACE, Setup, World, median};
 use swimlet_rig::{Node, consistently};
 use tokio::time::Instant;
 
-use super::{MARKED_BY, connect};
+use super::MARKED_BY;
+use crate::databases;
 use crate::mark_delay::wait_for_renewal;
+use crate::policies::wait_status;
 
-const DELAY_S: u32 = 40;
-/// How much longer a failover may take with the delay.
-const SLOWER_BY_MAX: Duration = Duration::from_secs(2);
+/// How much the medians of equal settings can differ. Detection and a pod's start each vary by a second.
+const NOISE: Duration = Duration::from_secs(2);
+const LATER_WITH_POWER_ON: Duration = Duration::from_secs(35);
+
+/// The `nodeMarkDelaySeconds` of the workers' policy.
+#[derive(Clone, Copy, Debug)]
+enum Delay {
+    Zero,
+    Default,
+}
+
+const DELAYS: [Delay; 2] = [Delay::Zero, Delay::Default];
+
+pub(crate) async fn cluster_with_cleaner() -> World {
+    databases::cluster(Setup::new(6, 1).with_default_delay()).await
+}
 
 pub(crate) async fn cluster() -> World {
-    let world = super::cluster().await;
+    let world = cluster_with_cleaner().await;
     world.install_fencer().await;
     world
 }
 
-/// Each worker loses power without the delay and with it. The medians tolerate one slow trial.
-pub(crate) async fn device_reports_off(world: World) -> World {
-    let bmcs = world.start_bmcs("bmc-off").await;
-    let mut medians = Vec::new();
-    for delay_s in [0, DELAY_S] {
-        set_policy(&world, &bmcs, delay_s).await;
-        let (mut moved, mut freed) = (Vec::new(), Vec::new());
+/// The cleaner closes their connections without waiting for the Node's mark.
+pub(crate) async fn clients_of_a_replica(world: World) -> World {
+    let workload = databases::workload(&world).await;
+    workload.replicate(&world, world.workers()).await;
+    let mut freed = [Vec::new(), Vec::new()];
+    for (delay, freed) in DELAYS.into_iter().zip(&mut freed) {
+        let policy = json!({
+            "apiVersion": "swimlet.dev/v1alpha1", "kind": "NodeLivenessPolicy", "metadata": {"name": "all"},
+            "spec": {"nodeSelector": {}, "mode": "Enforce"},
+        });
+        world.apply(&delay.set_in(policy)).await.unwrap();
+        wait_status(&world, "all", "selectedNodes", world.nodes.len() as u32).await;
         for node in world.workers() {
-            let times = fail_over(
-                &world,
-                &bmcs,
-                node,
-                &format!("db-{delay_s}-{}", node.name()),
-            )
-            .await;
-            eprintln!("delay of {delay_s} s: {times:.1?}");
-            moved.push(times.pod_ready);
-            freed.push(times.clients_freed);
+            let trial = workload.connect(&world, node.name()).await;
+            let crashed = cut_power(node);
+            freed.push(slowest(&trial.wait_recovered().await, crashed));
+            world.power_on_and_rejoin(node).await;
+            trial.healthy.assert_working().await;
         }
-        medians.push((median(moved).unwrap(), median(freed).unwrap()));
     }
-    let [(moved, freed), (moved_delayed, freed_delayed)] = medians[..] else {
-        unreachable!("there are two settings");
+    compare("the last client of a replica was freed", &freed, NOISE);
+    world
+}
+
+/// The device's proof ends the delay, also for the clients of a pod that is no replica.
+pub(crate) async fn power_is_off(world: World) -> World {
+    let bmcs = world.start_bmcs("bmc-off").await;
+    let (mut moved, mut freed) = ([Vec::new(), Vec::new()], [Vec::new(), Vec::new()]);
+    for (index, delay) in DELAYS.into_iter().enumerate() {
+        set_policy(&world, &bmcs, delay, "Never").await;
+        for node in world.workers() {
+            let clients = databases::workload(&world).await;
+            let trial = clients.connect(&world, node.name()).await;
+            let mut crashed = jiff::Timestamp::MIN;
+            let crash = || {
+                crashed = jiff::Timestamp::now();
+                bmcs.switch(node, false);
+            };
+            moved[index].push(fail_over(&world, node, &format!("off-{index}"), crash).await);
+            freed[index].push(slowest(&trial.wait_recovered().await, crashed));
+            bmcs.switch(node, true);
+            world.wait_fence_completed(node).await;
+            world.wait_healthy().await;
+        }
+    }
+    compare("power off: the pod was Ready elsewhere", &moved, NOISE);
+    compare("power off: the last client was freed", &freed, NOISE);
+    world
+}
+
+/// A cable is out, so the fencer waits for the Node's mark before it cuts the power.
+pub(crate) async fn power_is_on(world: World) -> World {
+    let bmcs = world.start_bmcs("bmc-unplugged").await;
+    world.reset_flap_damping().await;
+    let mut moved = [Vec::new(), Vec::new()];
+    let trials = async {
+        for (index, delay) in DELAYS.into_iter().enumerate() {
+            set_policy(&world, &bmcs, delay, "AfterPowerOff").await;
+            for node in world.workers() {
+                let unplug = || node.link_down().unwrap();
+                moved[index].push(fail_over(&world, node, &format!("on-{index}"), unplug).await);
+                world.wait_fence_completed(node).await;
+                world.wait_healthy().await;
+            }
+        }
     };
-    assert!(moved_delayed <= moved + SLOWER_BY_MAX, "{medians:?}");
-    assert!(freed_delayed <= freed + SLOWER_BY_MAX, "{medians:?}");
+    bmcs.control_power_during(world.workers(), trials).await;
+    let limit = LATER_WITH_POWER_ON + NOISE;
+    compare("power on: the pod was Ready elsewhere", &moved, limit);
     world
 }
 
 /// A cable is out for 20 s. Neither the CLI's token nor an agent's can claim that the machine is off.
 pub(crate) async fn device_reports_on(world: World) -> World {
     let (bmcs, node) = (world.start_bmcs("bmc-on").await, world.victim(0));
-    set_policy(&world, &bmcs, DELAY_S).await;
+    set_policy(&world, &bmcs, Delay::Default, "Never").await;
     world.wait_endpoint(&node, true).await;
     let before = world.node(node.name()).await.unwrap();
     let transition = world
@@ -96,44 +156,46 @@ pub(crate) async fn device_reports_on(world: World) -> World {
     world
 }
 
-/// Both count from the power loss.
-#[derive(Debug)]
-struct FailoverTimes {
-    /// Until the StatefulSet's pod was Ready on another node.
-    pod_ready: Duration,
-    /// Until the last client had an error or a new connection.
-    clients_freed: Duration,
-}
-
-async fn fail_over(world: &World, bmcs: &Bmcs, node: &Node, name: &str) -> FailoverTimes {
+/// Returns the time from `fail` until a StatefulSet's pod on `node` is Ready on another one.
+async fn fail_over(world: &World, node: &Node, prefix: &str, fail: impl FnOnce()) -> Duration {
+    let name = format!("{prefix}-{}", node.name());
     let nodes = [node.name(), world.nodes[2].name()];
-    let database = Workload::create(world, Kind::StatefulSet, name, &nodes).await;
+    let database = Workload::create(world, Kind::StatefulSet, &name, &nodes).await;
     assert_eq!(database.wait_ready(None).await.1, node.name());
-    let trial = connect(world, node).await;
-    let (crashed, began) = (jiff::Timestamp::now(), Instant::now());
-    bmcs.switch(node, false);
+    let began = Instant::now();
+    fail();
     database.wait_ready(Some(node)).await;
-    let pod_ready = began.elapsed();
-    let clients = trial.wait_recovered().await;
-    let freed = clients
-        .iter()
-        .map(|client| client.unblocked(crashed).unwrap());
+    let took = began.elapsed();
     let delete = format!("delete statefulset {name} --wait=false");
     world.kubectl(&delete).await;
-    bmcs.switch(node, true);
-    world.wait_fence_completed(node).await;
-    world.wait_healthy().await;
-    FailoverTimes {
-        pod_ready,
-        clients_freed: freed.max().unwrap(),
+    took
+}
+
+/// The time until the last client had an error or a new connection.
+fn slowest(clients: &[Client], crashed: jiff::Timestamp) -> Duration {
+    let times = clients.iter().map(|client| client.unblocked(crashed));
+    times.map(Option::unwrap).max().unwrap()
+}
+
+fn compare(what: &str, times: &[Vec<Duration>; 2], later_max: Duration) {
+    let [zero, default] = times.each_ref().map(|times| *median(times).unwrap());
+    eprintln!("{what} after {default:.1?}, and {zero:.1?} without a delay: {times:.1?}");
+    assert!(default <= zero + later_max, "{what}: {times:?}");
+}
+
+impl Delay {
+    fn set_in(self, mut policy: Value) -> Value {
+        if matches!(self, Self::Zero) {
+            policy["spec"]["nodeMarkDelaySeconds"] = json!(0);
+        }
+        policy
     }
 }
 
-async fn set_policy(world: &World, bmcs: &Bmcs, delay_s: u32) {
+async fn set_policy(world: &World, bmcs: &Bmcs, delay: Delay, power_on: &str) {
     let workers = Vec::from_iter(world.workers().iter().map(|node| node.name()));
-    let mut policy = fencing::policy(&workers, bmcs.redfish_method(0), "Enforce", "Never");
-    policy["spec"]["nodeMarkDelaySeconds"] = json!(delay_s);
-    let check = world.set_policy(&policy).await;
+    let policy = fencing::policy(&workers, bmcs.redfish_method(0), "Enforce", power_on);
+    let check = world.set_policy(&delay.set_in(policy)).await;
     assert_eq!(check.healthy_devices, 3, "{check:?}");
 }
 
