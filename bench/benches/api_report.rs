@@ -1,7 +1,7 @@
 //! Counts the API writes of default Leases, slow Leases and swimlet on a real control plane. It then
 //! measures when a dead kubelet's node is marked, and checks that a dead agent's node is not.
 //!
-//! `just api-report` runs it for about seven minutes and writes `target/reports/api.json`. The counts
+//! `just report api` runs it for about seven minutes and writes `target/reports/api.json`. The counts
 //! come from the audit log.
 
 #![allow(
@@ -51,7 +51,7 @@ async fn measure() -> Value {
             (0..EACH).map(spec)
         })
         .collect();
-    let mut setup = Setup::new(0, 0);
+    let mut setup = Setup::new(0, 0).with_default_delay();
     setup.nodes.clone_from(&specs);
     setup.options.node_monitor_grace_period = GRACE;
     let world = World::start(setup, Mode::Enforce).await;

@@ -1,7 +1,7 @@
-//! How long clients with an open connection are without service when a worker loses power: with
+//! How long clients with an open connection to a replica are without service when a worker loses power: with
 //! Kubernetes alone, with swimlet, and with its connection cleaner. The clusters run one at a time.
 //!
-//! `just connections-report` runs it and writes `target/reports/connections.json`.
+//! `just report connections` runs it and writes `target/reports/connections.json`.
 
 #![expect(clippy::print_stderr, reason = "a long benchmark shows its progress")]
 
@@ -25,7 +25,7 @@ const STUCK_TRIALS: usize = 1;
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    let setup = || Setup::new(6, 3);
+    let setup = || Setup::new(6, 3).with_default_delay();
     let world = World::without_swimlet(setup()).await;
     let mut release = Release::current().clone();
     release.install.extend(cleaner_flags(Mode::Enforce));
@@ -46,6 +46,7 @@ async fn main() -> ExitCode {
 async fn measure(world: World, trials: usize) -> Value {
     let (client, survivor) = (world.nodes[0].name(), world.nodes[1].name());
     let workload = Workload::deploy(&world, Protocol::ALL, survivor, &[client]).await;
+    workload.replicate(&world, world.workers()).await;
     let mut times = BTreeMap::<String, Vec<u128>>::new();
     for index in 0..trials {
         if index > 0 {

@@ -1,8 +1,9 @@
 //! What a client of a Service sees when a worker loses power: with Kubernetes' defaults, with
-//! Kubernetes tuned, and with swimlet. Each has a real cluster of its own. The tuning is found
-//! first, with nothing else running; then the three are measured side by side.
+//! Kubernetes tuned, and with swimlet's defaults. Each has a real cluster of its own. The tuning is found
+//! first, with nothing else running. Then swimlet is measured beside the other two, which take turns, because
+//! three clusters saturate two cores.
 //!
-//! `just e2e-report` runs it and writes `target/reports/e2e.json`.
+//! `just report e2e` runs it and writes `target/reports/e2e.json`.
 
 #![expect(
     clippy::unwrap_used,
@@ -28,8 +29,6 @@ const NODES: usize = 6;
 const CONTROL_PLANE_NODES: usize = 3;
 /// Each worker loses power twice.
 const DEATHS: usize = 6;
-/// `nodeLeaseDurationSeconds` of tuned Kubernetes: one renewal a second.
-const TUNED_LEASE: Duration = Duration::from_secs(4);
 /// The values of `--node-monitor-grace-period` to try, in seconds. The first stable one is measured.
 const TUNED_GRACE_PERIODS: [u64; 7] = [5, 8, 10, 12, 15, 20, 30];
 /// A tuning is stable if no living node is marked in this many losses of an API server.
@@ -52,19 +51,13 @@ struct Candidate {
 async fn main() -> ExitCode {
     let (tuned, tunings) = tune().await;
     let defaults = || Setup::new(NODES, CONTROL_PLANE_NODES);
-    let candidates = [
-        start(defaults(), true).await,
-        start(defaults(), false).await,
-        tuned,
-    ];
-    let version = candidates[0].world.client.apiserver_version().await;
+    let swimlet = start(defaults().with_default_delay(), true).await;
+    let version = swimlet.world.client.apiserver_version().await;
     let runtime = tokio::runtime::Handle::current();
-    let threads = candidates.map(|candidate| {
-        let runtime = runtime.clone();
-        tokio::task::spawn_blocking(move || runtime.block_on(candidate.measure()))
-    });
-    let results = futures::future::try_join_all(threads).await.unwrap();
-    let [with_swimlet, in_tree, tuned] = results.try_into().unwrap();
+    let with_swimlet = tokio::task::spawn_blocking(move || runtime.block_on(swimlet.measure()));
+    let tuned = tuned.measure().await;
+    let in_tree = start(defaults(), false).await.measure().await;
+    let with_swimlet = with_swimlet.await.unwrap();
     let figures = json!({
         "kubernetes": version.unwrap().git_version.trim_start_matches('v'),
         "kubelets": NODES,
@@ -88,9 +81,7 @@ async fn main() -> ExitCode {
 async fn tune() -> (Candidate, Vec<Value>) {
     let mut tried = Vec::new();
     for seconds in TUNED_GRACE_PERIODS {
-        let setup = Setup::new(NODES, CONTROL_PLANE_NODES);
-        let mut setup = setup.leases(TUNED_LEASE, Duration::from_secs(seconds));
-        setup.options.controller_manager_flags = vec!["--node-monitor-period=1s".into()];
+        let setup = Setup::new(NODES, CONTROL_PLANE_NODES).tuned(Duration::from_secs(seconds));
         let mut candidate = start(setup, false).await;
         let mut marked = 0;
         for _ in 0..STABILITY_TRIALS {

@@ -1,7 +1,7 @@
 //! How soon a StatefulSet runs again after its node crashes, with swimlet and with Kubernetes
 //! alone; and whether a node that is cut off ever writes after its replacement has begun.
 //!
-//! `just fencing-report` runs it and writes `target/reports/fencing.json`.
+//! `just report fencing` runs it and writes `target/reports/fencing.json`.
 
 #![expect(
     clippy::unwrap_used,
@@ -19,7 +19,7 @@ use swimlet_e2e::fencing::{self, Bmcs, Kind, Workload};
 use swimlet_e2e::{Mode, SOON, Setup, World, median};
 use swimlet_protocol::Role;
 use swimlet_report::{Limit, Run};
-use swimlet_rig::{Node, Signal, eventually};
+use swimlet_rig::{Node, eventually};
 use tokio::time::{Instant, sleep};
 
 /// Three nodes with aggregators, fencers and the replacement pods, and five workers that fail.
@@ -38,7 +38,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 #[tokio::main]
 async fn main() -> ExitCode {
     let alone = World::without_swimlet(Setup::new(3, 0)).await;
-    let world = World::start(Setup::new(NODES, 1), Mode::Enforce).await;
+    let world = World::start(Setup::new(NODES, 1).with_default_delay(), Mode::Enforce).await;
     for world in [&alone, &world] {
         world.control_plane.install_csi_driver().await.unwrap();
     }
@@ -57,7 +57,7 @@ async fn main() -> ExitCode {
         }
         for pass in 0..CUT_OFF_PASSES {
             if pass % 2 == 0 {
-                reset_flap_damping(&world).await;
+                world.reset_flap_damping().await;
             }
             set_method(&world, &bmcs, METHODS[pass % 2]).await;
             cut_offs.extend(cut_off_each(&world, pass).await);
@@ -126,15 +126,6 @@ async fn set_method(world: &World, bmcs: &Bmcs, emulator: &str) {
     policy["spec"]["fencing"]["maxFenced"] = json!(CUT_OFF_AT_ONCE);
     policy["spec"]["fencing"]["powerOffDelaySeconds"] = json!(2);
     world.apply(&policy).await.unwrap();
-}
-
-/// swimlet waits longer from a node's third failure in 30 minutes. Only the aggregators' memory
-/// has that count.
-async fn reset_flap_damping(world: &World) {
-    for host in world.aggregator_nodes() {
-        world.signal(Role::Aggregator, host, Signal::TERM);
-    }
-    sleep(Duration::from_secs(3)).await;
 }
 
 /// Crashes one worker after the other. Its BMC reports `Off` once all its processes are gone.

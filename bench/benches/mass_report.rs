@@ -1,6 +1,6 @@
 //! Fails 1,667 of 5,000 Nodes at once, with ten pods each, on a real API server.
 //!
-//! `just mass-report` writes `target/reports/mass.json`: the Kubernetes client's write rate compared
+//! `just report mass` writes `target/reports/mass.json`: the Kubernetes client's write rate compared
 //! with a plain loop of the same requests, the order of the writes, and the cost of the Node watch. It
 //! enforces no limits.
 //!
@@ -37,11 +37,10 @@ use k8s_openapi::api::core::v1::Node;
 use kube::Client;
 use kube::api::{Api, ListParams, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
-use swimlet_cluster::election::state::Timing;
-use swimlet_cluster::{Clients, Mode, Source};
+use swimlet_cluster::{Clients, Mode, Source, Timing};
+use swimlet_judge::{Input, NodeSeen, WriteOutcome};
 use swimlet_report::Run;
 use swimlet_rig::{ControlPlane, Options, User};
-use swimlet_verdict::{Input, NodeSeen, WriteOutcome};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -73,9 +72,9 @@ fn main() -> ExitCode {
     }
     let figures = runtime.block_on(measure());
     let (name, command) = if is_filtered() {
-        ("mass-filtered", "MASS_REPORT_FILTERED=1 just mass-report")
+        ("mass-filtered", "MASS_REPORT_FILTERED=1 just report mass")
     } else {
-        ("mass", "just mass-report")
+        ("mass", "just report mass")
     };
     Run::new(name, command, &figures).finish(&[])
 }
@@ -241,7 +240,7 @@ async fn fall(cluster: &ControlPlane, names: &[String]) -> Fell {
         clients(cluster).await,
         config,
         swimlet_cluster::Deadlines::DEFAULT,
-        swimlet_cluster::writes::pods::PodSelectors::shipped(),
+        swimlet_cluster::PodSelectors::shipped(),
     );
     let seen = all_nodes(&mut kube).await;
     kube.leads().await;
@@ -268,7 +267,7 @@ async fn fall(cluster: &ControlPlane, names: &[String]) -> Fell {
         match kube.next("an outcome", pick).await {
             (_, WriteOutcome::Written) => left -= 1,
             // The write waited too long. Decide again, as the judge would after checking the node again.
-            (name, WriteOutcome::Superseded | WriteOutcome::Failed) => {
+            (name, WriteOutcome::Superseded | WriteOutcome::Late | WriteOutcome::Failed) => {
                 kube.decide(decision(&seen[name.as_str()]));
             }
             (name, other) => panic!("{name}: {other:?}"),

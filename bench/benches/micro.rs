@@ -15,19 +15,17 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swimlet_mesh::{Commons, Config as MeshConfig, Input, Mesh, Roster};
-use swimlet_protocol::codec::{decode_frame, encode_frame};
-use swimlet_protocol::frame::{AgentAnswer, PortAnswer, Probe, Update, VerifySubject};
-use swimlet_protocol::{
-    Bounded, ClusterId, Frame, Generation, Identity, Incarnation, MemberKey, MemberRecord,
-    MemberState, Moment, Role,
-};
-use swimlet_transport::ca::Authority;
-use swimlet_transport::{Config, Credentials, Event, EventReceiver, Transport};
-use swimlet_verdict::{
+use swimlet_judge::{
     AnswerSeen, Ask, Config as JudgeConfig, Finding, Input as News, Judge, MemberChange, NodeRef,
     NodeSeen, Output as Wanted, ReadyCondition, ReadyStatus, WatchHealth,
 };
+use swimlet_mesh::{Commons, Config as MeshConfig, Input, Mesh, Roster};
+use swimlet_protocol::{
+    AgentAnswer, Bounded, ClusterId, Frame, Generation, Identity, Incarnation, MemberKey,
+    MemberRecord, MemberState, Moment, PortAnswer, Probe, Role, Update, VerifySubject,
+    decode_frame, encode_frame,
+};
+use swimlet_transport::{Authority, Config, Credentials, Event, EventReceiver, Transport};
 use tokio::runtime::Builder;
 
 /// Runs one iteration of a microbenchmark.

@@ -12,7 +12,7 @@ use serde_json::json;
 
 use swimlet_fixtures::browser::Browser;
 use swimlet_fixtures::leader::Leader;
-use swimlet_fixtures::synthetic::{cluster, name};
+use swimlet_fixtures::synthetic::{cluster, episode, name};
 
 const NODES: usize = 5_000;
 
@@ -20,11 +20,16 @@ const NODES: usize = 5_000;
 async fn main() {
     let mut zone_lost = cluster(NODES, |index| index % 3 == 1);
     let lost: Vec<String> = (1..NODES).step_by(3).map(name).collect();
-    zone_lost["episodes"] = json!([{
-        "verdict": "Unreachable", "rule": "NoPacketFromHost", "outcome": "written",
-        "first_ms_ago": 7_000, "last_ms_ago": 4_000, "nodes": lost.len(), "names": lost[..8],
-        "ended": 0, "ended_ms_ago": null,
-    }]);
+    let mut brief = episode(&[name(2_040)], "replicas marked and restored");
+    for (key, value) in [
+        ("first_ms_ago", 190_000),
+        ("last_ms_ago", 190_000),
+        ("ended_ms_ago", 181_000),
+        ("ended", 1),
+    ] {
+        brief[key] = json!(value);
+    }
+    zone_lost["episodes"] = json!([episode(&lost, "Node marked"), brief]);
     let leader = Leader::start("zone-lost", zone_lost).await;
     let dashboard = leader.dashboard(&product::program());
     let mut browser = Browser::start(leader.folder.path());

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+use swimlet_process::{LogFormat, LogLevel, start_logging};
 use swimlet_report::{Run, cargo_command};
-use swimlet_telemetry::logs::{self, Format, Level};
 
 use crate::hosts::Host;
 use crate::progress::Progress;
@@ -27,20 +27,13 @@ const EXIT_USAGE: u8 = 64;
 struct Command {
     /// The members' log level on standard error, such as `warn` or `info,swimlet_transport=debug`.
     #[arg(long, global = true, value_name = "LEVEL")]
-    log: Option<Level>,
+    log: Option<LogLevel>,
     #[command(subcommand)]
     suite: Suite,
 }
 
 #[derive(Debug, Subcommand)]
 enum Suite {
-    /// Thousands of real members in one process: startup, steady state, failures, recovery and a rollout.
-    Swarm {
-        #[command(flatten)]
-        how: How,
-        #[command(flatten)]
-        swarm: suites::swarm::Options,
-    },
     /// The simulator: detection time by cluster size, load, and false positives compared with plain foca.
     Sim {
         #[command(flatten)]
@@ -61,13 +54,6 @@ enum Suite {
         how: How,
         #[command(flatten)]
         group: suites::pod_network::Options,
-    },
-    /// A real API server: the load of failure detection, and the time to mark a lost zone.
-    Api {
-        #[command(flatten)]
-        how: How,
-        #[command(flatten)]
-        api: suites::api::Options,
     },
     /// swimlet as shipped, with node Leases off or slow: enrolment, proof checks and aggregator processes on a real API server.
     Scale {
@@ -122,7 +108,9 @@ pub(crate) fn main() -> ExitCode {
             return ExitCode::from(if error.use_stderr() { EXIT_USAGE } else { 0 });
         }
     };
-    let logging = command.log.map(|level| logs::start(Format::Text, &level));
+    let logging = command
+        .log
+        .map(|level| start_logging(LogFormat::Text, &level));
     match logging
         .transpose()
         .map_err(anyhow::Error::from)
@@ -165,10 +153,6 @@ fn run(suite: Suite) -> anyhow::Result<ExitCode> {
             let findings = suites::pod_network::run(&how, &group, &mut progress)?;
             ("pod-network", how, findings)
         }
-        Suite::Api { how, api } => {
-            let findings = suites::api::run(&how, &api, &mut progress)?;
-            ("api", how, findings)
-        }
         Suite::Scale { how, mut scale } => {
             scale.quick = how.quick;
             if let Some(job) = &scale.worker {
@@ -187,10 +171,6 @@ fn run(suite: Suite) -> anyhow::Result<ExitCode> {
         Suite::Micro { how } => {
             let findings = suites::micro::run(&how)?;
             ("micro", how, findings)
-        }
-        Suite::Swarm { how, swarm } => {
-            let findings = suites::swarm::run(&how, &swarm, &mut progress)?;
-            ("swarm", how, findings)
         }
     };
     progress.end();

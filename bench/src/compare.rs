@@ -32,28 +32,14 @@ impl Report {
         let text = std::fs::read_to_string(path)
             .with_context(|| format!("cannot read {}", path.display()))?;
         let report: Value = serde_json::from_str(&text).with_context(what)?;
-        let mut findings: Findings =
+        let findings: Findings =
             serde_json::from_value(report["figures"].clone()).with_context(what)?;
-        for phase in &mut findings.phases {
-            let figures = phase.figures.iter_mut().map(|figure| &mut figure.name);
-            let series = phase.series.iter_mut().map(|series| &mut series.name);
-            for name in figures.chain(series).chain([&mut phase.name]) {
-                *name = current_name(name);
-            }
-        }
         Ok(Self {
             suite: report["report"].as_str().with_context(what)?.to_owned(),
             machine: ["cores", "cpu"].map(|fact| report["machine"][fact].clone()),
             findings,
         })
     }
-}
-
-/// Translates a name from a report of 0.1.0, by replacing the phrases of `renamed.txt` in order.
-fn current_name(stored: &str) -> String {
-    let lines = include_str!("renamed.txt").lines();
-    let phrases = lines.filter_map(|line| line.split_once(" => "));
-    phrases.fold(stored.to_owned(), |name, (old, new)| name.replace(old, new))
 }
 
 fn changes(old: &Report, new: &Report) -> String {
@@ -153,32 +139,13 @@ mod tests {
             ..Phase::default()
         };
         Report {
-            suite: "swarm".to_owned(),
+            suite: "scale".to_owned(),
             machine: [Value::from(2), Value::from("a processor")],
             findings: Findings {
                 phases: vec![phase],
                 ..Findings::default()
             },
         }
-    }
-
-    #[test]
-    fn a_report_with_former_names_compares_with_a_new_one() {
-        let folder = temp_dir::TempDir::new().unwrap();
-        let [old, new] = [
-            ("9 nodes at rest", "crash to write, 99 %"),
-            ("9 nodes in steady state", "crash to mark, p99"),
-        ]
-        .map(|(phase, figure)| {
-            let mut findings = report(1.0, 0.0).findings;
-            findings.phases[0].name = phase.to_owned();
-            findings.phases[0].figures[0].name = figure.to_owned();
-            let stored = serde_json::json!({"report": "bench-sim", "figures": findings});
-            swimlet_report::write_to(&folder.child(phase), &stored).unwrap();
-            folder.child(phase)
-        });
-        let text = compare(&old, &new).unwrap();
-        assert!(text.starts_with("2 figures are the same"), "{text}");
     }
 
     /// The manual takes its figures from these.
@@ -189,15 +156,6 @@ mod tests {
             let path = entry.unwrap().path();
             let report: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
             assert_eq!(report["figures"]["broken_off"], Value::Null, "{path:?}");
-        }
-    }
-
-    /// New reports are translated too.
-    #[test]
-    fn a_current_name_is_not_translated_again() {
-        for line in include_str!("renamed.txt").lines() {
-            let (old, new) = line.split_once(" => ").unwrap();
-            assert_eq!([current_name(old), current_name(new)], [new, new]);
         }
     }
 

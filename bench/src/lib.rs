@@ -10,7 +10,6 @@
 mod cli;
 mod compare;
 mod figures;
-mod governor;
 mod hosts;
 mod limits;
 mod machine;

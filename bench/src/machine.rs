@@ -137,11 +137,6 @@ pub(crate) fn cores() -> f64 {
     std::thread::available_parallelism().map_or(1.0, |n| n.get() as f64)
 }
 
-/// Returns the resident memory of this process, in megabytes.
-pub(crate) fn resident_mb() -> f64 {
-    resident_of_mb(std::process::id())
-}
-
 /// Returns the resident memory of the given process, in megabytes.
 pub(crate) fn resident_of_mb(process: u32) -> f64 {
     let status = Process::new(process.cast_signed()).and_then(|it| it.status());
@@ -312,7 +307,7 @@ mod tests {
         }
         assert!(watch.load().own > 0.0);
         assert!(watch.threads(name) > 0.0, "{name}");
-        assert!(resident_mb() > 1.0);
+        assert!(resident_of_mb(std::process::id()) > 1.0);
     }
 
     /// Servers that a run starts must count as its own load, not as load from other processes.
@@ -325,7 +320,7 @@ mod tests {
             .unwrap();
         assert!(own_processes().contains_key(&child.id()));
         assert!(!own_processes().contains_key(&1));
-        assert!(resident_of_all_mb() > resident_mb());
+        assert!(resident_of_all_mb() > resident_of_mb(std::process::id()));
         child.kill().unwrap();
         child.wait().unwrap();
         assert!(!own_processes().contains_key(&child.id()));

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow};
+use anyhow::anyhow;
 use bytes::Bytes;
 use quinn::{ClientConfig, Connection, Endpoint, ServerConfig, TransportConfig};
 use rustls::RootCertStore;
@@ -15,19 +15,11 @@ use rustls::pki_types::PrivateKeyDer;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
-use tokio::time::{interval, sleep, timeout};
+use tokio::time::{interval, timeout};
 
 use crate::figures::{Figure, Unit};
-use crate::hosts::runtime;
-use crate::machine::Watch;
 
-/// The name of the endpoints' threads.
-const THREADS: &str = "quic";
 const NAME: &str = "endpoint";
-/// Each endpoint connects to the endpoints at these index offsets. With incoming links, it has twice as many.
-const STEPS: [usize; 5] = [1, 7, 31, 111, 203];
-/// The probe interval of each outgoing link, so that an endpoint sends one probe per second in total.
-const PERIOD: Duration = Duration::from_secs(STEPS.len() as u64);
 /// The probe interval of the [`Alone`] endpoint.
 const TURN: Duration = Duration::from_secs(1);
 /// A payload of the average size of a swimlet probe.
@@ -59,40 +51,6 @@ pub(crate) fn beside(member_ms: f64, endpoint_ms: f64) -> [Figure; 2] {
         )
         .aim(MEMBER_TIMES),
     ]
-}
-
-/// Runs `endpoints` endpoints for `rounds` probe rounds, and returns the CPU milliseconds per endpoint and second.
-pub(crate) fn cpu_ms(endpoints: usize, rounds: u32) -> anyhow::Result<f64> {
-    let runtime = runtime(THREADS)?;
-    let outcome = runtime.block_on(async {
-        let _all = start(endpoints).await?;
-        sleep(PERIOD).await;
-        let watch = Watch::start();
-        sleep(PERIOD * rounds).await;
-        Ok(watch.threads(THREADS) * 1_000.0 / endpoints as f64)
-    });
-    runtime.shutdown_timeout(Duration::from_secs(5));
-    outcome
-}
-
-/// Starts `count` endpoints that connect to and probe each other.
-async fn start(count: usize) -> anyhow::Result<JoinSet<()>> {
-    let (server, client) = settings()?;
-    let mut tasks = JoinSet::new();
-    let mut all = Vec::new();
-    for _ in 0..count {
-        let mut endpoint = listen(&server, &mut tasks)?;
-        endpoint.set_default_client_config(client.clone());
-        all.push(endpoint);
-    }
-    for (index, endpoint) in all.iter().enumerate() {
-        for step in STEPS {
-            let to = all.get((index + step) % count).context("an endpoint")?;
-            let link = endpoint.connect(to.local_addr()?, NAME)?.await?;
-            tasks.spawn(probe(link));
-        }
-    }
-    Ok(tasks)
 }
 
 fn settings() -> anyhow::Result<(ServerConfig, ClientConfig)> {
@@ -191,17 +149,6 @@ async fn accept(endpoint: Endpoint) {
 async fn answer(link: Connection) {
     while let Ok(probe) = link.read_datagram().await {
         if link.send_datagram(probe).is_err() {
-            return;
-        }
-    }
-}
-
-async fn probe(link: Connection) {
-    let mut turns = interval(PERIOD);
-    loop {
-        turns.tick().await;
-        let sent = link.send_datagram(Bytes::from_static(PROBE));
-        if sent.is_err() || link.read_datagram().await.is_err() {
             return;
         }
     }

@@ -13,7 +13,7 @@ use std::process::{Command, ExitCode, Stdio};
 
 use libtest_mimic::{Arguments, Failed, Trial};
 
-const SUITES: [&str; 6] = ["sim", "swarm", "api", "scale", "peers", "pod-network"];
+const SUITES: [&str; 5] = ["sim", "agent", "scale", "peers", "pod-network"];
 
 fn main() -> ExitCode {
     let mut arguments = Arguments::from_args();

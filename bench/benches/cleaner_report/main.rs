@@ -1,5 +1,5 @@
 //! The cost of the image's connection cleaner on a busy node: idle, and after a third of a large
-//! cluster has died. `just cleaner-report` runs it. It needs root, and makes its own namespaces.
+//! cluster has died. `just report cleaner` runs it. It needs root, and makes its own namespaces.
 
 #![allow(
     clippy::disallowed_methods,
@@ -22,13 +22,13 @@ use std::time::Duration;
 use procfs::process::Process;
 use serde_json::{Value, json};
 use swimlet_cleaner::{Failure, GROUP, Ledger, NodeState, serve};
-use swimlet_member::certificate::CertificateFile;
+use swimlet_member::CertificateFile;
+use swimlet_process::{
+    Clock, catalogue::cleaner::ADDRESSES, catalogue::cleaner::CLOSED, catalogue::cleaner::SWEEPS,
+};
 use swimlet_protocol::Identity;
 use swimlet_report::{Limit, Run};
-use swimlet_telemetry::Clock;
-use swimlet_telemetry::catalogue::cleaner::{ADDRESSES, CLOSED, SWEEPS};
-use swimlet_transport::ca::Authority;
-use swimlet_transport::{Config, Credentials, Transport};
+use swimlet_transport::{Authority, Config, Credentials, Transport};
 
 /// Names the binary once this process runs in its own namespaces.
 const PROGRAM: &str = "SWIMLET_BENCH_CLEANER";

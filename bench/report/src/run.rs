@@ -11,7 +11,6 @@ use crate::{Limit, default_path, report, write_to};
 /// The results of one benchmark run.
 #[derive(Debug)]
 #[must_use]
-#[non_exhaustive]
 pub struct Run {
     /// The JSON to store.
     pub report: Value,
@@ -34,9 +33,9 @@ impl Run {
         }
     }
 
-    /// The run of `just NAME-report`.
+    /// The run of `just report NAME`.
     pub fn of_recipe(name: &str, figures: &Value) -> Self {
-        Self::new(name, &format!("just {name}-report"), figures)
+        Self::new(name, &format!("just report {name}"), figures)
     }
 
     /// Prints the summary and stores the report. Returns a failure if that is impossible or a limit

@@ -12,7 +12,7 @@ use foca::{AccumulatingRuntime, Config, Foca, NoCustomBroadcast, OwnedNotificati
 use rand::SeedableRng;
 use rand::rngs::Xoshiro256PlusPlus;
 use swimlet_peer_host::{Cluster, Line, Lines, Order, Socket, Teller, View};
-use swimlet_sim::baseline::{Id, Wire};
+use swimlet_sim::{Id, Wire};
 use tokio::net::UdpSocket;
 use tokio::sync::{Barrier, mpsc};
 use tokio::time::{Instant, sleep, sleep_until};

@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
-use crate::swarm::{Plan, Server, Swarm, Tempo};
+use crate::swarm::{Plan, Server, Swarm, WAVE};
 use swimlet_peer_host::{Cluster, News, Order, Teller};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
-
-use super::MEMBERS;
 
 /// How often membership changes are polled, which is the resolution of the figures.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
@@ -25,13 +23,11 @@ pub(super) async fn run(
         nodes: cluster.members,
         beside,
         noting: true,
-        server: Server::default(),
-        threads: MEMBERS,
+        server: Server::Fake,
         threads_per_core: 1,
-        tempo: Tempo::of_machine(),
     })
     .await?;
-    swarm.add_nodes(cluster.members, drop).await?;
+    swarm.add_in_waves(cluster.members, WAVE, drop).await?;
     while !is_ready(&swarm).await {
         swarm.held();
         sleep(ASK_EVERY).await;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use crate::swarm::{Plan, Server, Swarm, Tempo};
+use crate::swarm::{Plan, Server, Swarm, WAVE};
 use anyhow::Context;
 use clap::Args;
 use futures::FutureExt as _;
@@ -14,12 +14,10 @@ use futures::future::try_join_all;
 use swimlet_rig::{http_get, metric};
 use temp_dir::TempDir;
 
-use super::swarm::{Span, whole};
 use crate::figures::{Figure, Findings, Phase, Unit, with_headers};
-use crate::governor::governed;
 use crate::hosts::{BESIDE, MEMBERS, runtime};
 use crate::limits::{Limits, within};
-use crate::machine::{ProcessWatch, resident_of_mb};
+use crate::machine::{ProcessWatch, Watch, resident_of_mb};
 use crate::progress::Progress;
 use crate::quic::{self, Alone};
 use crate::suites::How;
@@ -66,10 +64,9 @@ pub(crate) fn run(
     let mut phases = Vec::new();
     let measuring = |nodes| {
         let (members, beside) = (runtime(MEMBERS)?, runtime(BESIDE)?);
-        let tempo = Tempo::new(1.0);
         let handle = beside.handle().clone();
-        let measuring = measure(nodes, rest, &options.binaries, handle, tempo, progress);
-        let measured = members.block_on(within(LIMITS, governed(tempo, 1.0, measuring)));
+        let measuring = measure(nodes, rest, &options.binaries, handle, progress);
+        let measured = members.block_on(within(LIMITS, measuring));
         members.shutdown_background();
         beside.shutdown_background();
         phases.extend(measured?);
@@ -89,7 +86,6 @@ async fn measure(
     rest: Duration,
     binaries: &[PathBuf],
     beside: tokio::runtime::Handle,
-    tempo: &'static Tempo,
     progress: &mut Progress,
 ) -> anyhow::Result<Vec<Phase>> {
     let what = format!("one agent among {nodes} nodes");
@@ -106,10 +102,8 @@ async fn measure(
         nodes,
         beside,
         noting: false,
-        server: Server::default(),
-        threads: MEMBERS,
+        server: Server::Fake,
         threads_per_core: 1,
-        tempo,
     })
     .await?;
     let mut agents = Vec::new();
@@ -120,20 +114,19 @@ async fn measure(
         let agent = Agent::spawn(program, &state, &outside.arguments)?;
         agents.push((agent, outside.admin));
     }
-    swarm
-        .add_nodes(nodes.saturating_sub(agents.len()), |begun| {
-            progress.reached(begun)
-        })
-        .await?;
-    whole(&swarm, progress).await?;
+    let joined = |nodes| progress.reached(nodes);
+    swarm.add_in_waves(nodes, WAVE, joined).await?;
+    while !swarm.mesh().await.is_whole() {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
     let bare = Alone::start(&others)?;
     progress.wait("the mesh settles", SETTLED.min(rest)).await;
-    let span = Span::begin(tempo);
+    let span = Watch::start();
     let rest = progress.wait("measuring the steady state", rest).shared();
     let watches = (agents.iter())
         .map(|(agent, admin)| rested(agent.0.id(), *admin, nodes, rest.clone(), &span));
     let figures = try_join_all(watches).await?;
-    let load = span.watch.load();
+    let load = span.load();
     bare.end()?;
     drop(agents);
     swarm.stop().await;
@@ -152,18 +145,18 @@ async fn rested(
     admin: SocketAddr,
     nodes: usize,
     rest: impl Future<Output = ()>,
-    span: &Span,
+    span: &Watch,
 ) -> anyhow::Result<Vec<Figure>> {
     let watch = ProcessWatch::start(process);
     let before = Sent::ask(admin).await?;
     rest.await;
     let after = Sent::ask(admin).await?;
-    let seconds = span.watch.seconds();
+    let seconds = span.seconds();
     let descriptors = procfs::process::Process::new(process.cast_signed())?.fd_count()?;
     let memory_most = if nodes <= 500 { 25.0 } else { 40.0 };
     let datagrams = after.datagrams - before.datagrams;
     let own_ms = watch.cpu_s("") * 1_000.0 / seconds;
-    let bare_ms = span.watch.threads(Alone::THREAD) * 1_000.0;
+    let bare_ms = span.threads(Alone::THREAD) * 1_000.0;
     let mut figures = vec![
         Figure::new("memory", Unit::Megabytes, resident_of_mb(process)).aim(memory_most),
         Figure::new("CPU time per second", Unit::CpuMillis, own_ms).aim(0.5),
@@ -176,13 +169,8 @@ async fn rested(
             Unit::BytesPerSecond,
             with_headers(datagrams, after.bytes - before.bytes) / seconds,
         )
-        .aim(swimlet_sim::measure::plan::STEADY_BYTES_PER_S_MAX as f64),
+        .aim(swimlet_sim::STEADY_BYTES_PER_S_MAX as f64),
         Figure::count("open files", descriptors),
-        Figure::new(
-            "clock slowdown of the other members",
-            Unit::Ratio,
-            span.slower(),
-        ),
     ]);
     Ok(figures)
 }

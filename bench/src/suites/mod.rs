@@ -1,14 +1,12 @@
 //! The benchmark suites, one per module.
 
 pub(crate) mod agent;
-pub(crate) mod api;
 pub(crate) mod micro;
 pub(crate) mod peers;
 pub(crate) mod pod_network;
 pub(crate) mod reports;
 pub(crate) mod scale;
 pub(crate) mod sim;
-pub(crate) mod swarm;
 
 use std::path::PathBuf;
 

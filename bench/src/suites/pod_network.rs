@@ -7,27 +7,21 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use swimlet_netprobe::leader::{self, Change, Leader};
-use swimlet_netprobe::probe::{self, Probe};
-use swimlet_netprobe::{Ports, identity_for};
-use swimlet_podnet::analyzer::{Input, Pod};
+use swimlet_netprobe::{Change, Leader, LeaderSpec, Ports, Probe, ProbeSpec, identity_for};
+use swimlet_podnet::{AnalyzerInput, Pod};
+use swimlet_process::Clock;
 use swimlet_protocol::{Identity, Zone};
-use swimlet_telemetry::Clock;
-use swimlet_transport::ca::Authority;
-use swimlet_transport::{Credentials, Revocations, Transport};
+use swimlet_transport::{Authority, Credentials, Revocations, Transport};
 use temp_dir::TempDir;
 use tokio::task::JoinSet;
 
 use super::agent::Agent;
-use super::swarm::Span;
 use crate::figures::{Figure, Findings, Phase, Unit, with_headers};
-use crate::governor::governed;
 use crate::hosts::{MEMBERS, runtime};
 use crate::limits::{Limits, within};
-use crate::machine::{ProcessWatch, resident_of_mb};
+use crate::machine::{ProcessWatch, Watch, resident_of_mb};
 use crate::progress::Progress;
 use crate::suites::How;
-use crate::swarm::Tempo;
 
 const LIMITS: Limits = Limits::of_time(Duration::from_hours(1));
 const PORT: u16 = 20_275;
@@ -63,9 +57,9 @@ pub(crate) fn run(
 ) -> anyhow::Result<Findings> {
     let nodes = options.nodes.unwrap_or(if how.quick { 20 } else { 1_000 });
     let rest = Duration::from_secs(options.rest.unwrap_or(if how.quick { 5 } else { 90 }));
-    let (members, tempo) = (runtime(MEMBERS)?, Tempo::new(1.0));
-    let measuring = measure(nodes, rest, tempo, progress);
-    let phase = members.block_on(within(LIMITS, governed(tempo, 1.0, measuring)));
+    let members = runtime(MEMBERS)?;
+    let measuring = measure(nodes, rest, progress);
+    let phase = members.block_on(within(LIMITS, measuring));
     members.shutdown_background();
     Ok(Findings {
         quick: how.quick,
@@ -74,19 +68,14 @@ pub(crate) fn run(
     })
 }
 
-async fn measure(
-    nodes: u16,
-    rest: Duration,
-    tempo: &'static Tempo,
-    progress: &mut Progress,
-) -> anyhow::Result<Phase> {
+async fn measure(nodes: u16, rest: Duration, progress: &mut Progress) -> anyhow::Result<Phase> {
     progress.begin("the probes start", nodes.into());
     let folder = TempDir::new()?;
-    let mut group = Group::start(Clock::among(tempo)).await?;
+    let mut group = Group::start(Clock::start()).await?;
     let process = group.add_process(folder.path())?;
     for index in 2..=nodes {
         group.add_probe(index).await?;
-        group.serve(group.clock.sleep(START_INTERVAL)).await?;
+        group.serve(tokio::time::sleep(START_INTERVAL)).await?;
         progress.reached(index.into());
     }
     group
@@ -94,14 +83,14 @@ async fn measure(
         .await?;
 
     let (span, watch, before) = (
-        Span::begin(tempo),
+        Watch::start(),
         ProcessWatch::start(process.0.id()),
         group.sent(),
     );
     group.serve(progress.wait("the group probes", rest)).await?;
-    let (seconds, slower) = (span.watch.seconds(), span.slower());
+    let seconds = span.seconds();
     let cpu_ms = watch.cpu_s("") * 1_000.0 / seconds;
-    let bytes = (group.sent() - before) * slower / seconds / f64::from(nodes - 1);
+    let bytes = (group.sent() - before) / seconds / f64::from(nodes - 1);
     let summary = group.leader.analyzer().summary(group.clock.now());
     ensure!(
         summary.reporting == usize::from(nodes),
@@ -110,27 +99,20 @@ async fn measure(
     );
     let figures = vec![
         Figure::new("memory", Unit::Megabytes, resident_of_mb(process.0.id())).aim(25.0),
-        // Slowed peers probe it less often, so the product is an upper bound.
-        Figure::new(
-            "CPU time per second, times the slowdown",
-            Unit::CpuMillis,
-            cpu_ms * slower,
-        )
-        .aim(5.0),
+        Figure::new("CPU time per second", Unit::CpuMillis, cpu_ms).aim(5.0),
         Figure::new(
             "QUIC bytes sent per probe, with headers",
             Unit::BytesPerSecond,
             bytes,
         )
         .aim(15_000.0),
-        Figure::new("slowdown of the other probes' clocks", Unit::Ratio, slower),
         Figure::count("findings", group.findings).must(0.0),
     ];
     Ok(Phase {
         name: format!("one network probe among {nodes}"),
         figures,
         series: Vec::new(),
-        load: span.watch.load(),
+        load: span.load(),
     })
 }
 
@@ -157,7 +139,7 @@ impl Group {
     async fn start(clock: Clock) -> anyhow::Result<Self> {
         let identity = identity("aggregator/leader")?;
         let ca = Authority::new(&identity.cluster)?;
-        let spec = leader::Spec {
+        let spec = LeaderSpec {
             credentials: credentials(&ca, &identity)?,
             identity,
             bind: vec![SocketAddr::new(address(0), PORT)],
@@ -178,7 +160,7 @@ impl Group {
 
     fn register(&mut self, index: u16) -> anyhow::Result<Identity> {
         let identity = identity(&format!("node/node-{index}"))?;
-        self.leader.handle(Input::Pod(Pod {
+        self.leader.handle(AnalyzerInput::Pod(Pod {
             node: identity.name.clone(),
             key: identity.key(),
             zone: Zone::default(),
@@ -214,7 +196,7 @@ impl Group {
 
     async fn add_probe(&mut self, index: u16) -> anyhow::Result<()> {
         let identity = self.register(index)?;
-        let spec = probe::Spec {
+        let spec = ProbeSpec {
             credentials: credentials(&self.ca, &identity)?,
             identity,
             address: address(index),

@@ -44,7 +44,7 @@ const E2E: Bench = Bench {
     bench: "e2e_report",
     report: "e2e",
     what: "workers lose power: Kubernetes' defaults, Kubernetes tuned, swimlet",
-    takes: Duration::from_mins(13),
+    takes: Duration::from_mins(20),
     figures: of_e2e,
     series: failed_requests,
     profile: "test",
@@ -60,22 +60,12 @@ const CONNECTIONS: Bench = Bench {
     profile: "test",
 };
 
-const MASS: Bench = Bench {
-    bench: "mass_report",
-    report: "mass",
-    what: "1,667 of 5,000 Nodes are marked on a real API server at once",
-    takes: Duration::from_mins(7),
-    figures: of_mass,
-    series: |_| Vec::new(),
-    profile: "bench",
-};
-
 /// Crash to endpoint gone beside the in-tree detection.
 pub(crate) fn e2e(how: &How) -> anyhow::Result<Findings> {
     if how.quick {
         bail!(
-            "there is no quick run of this suite: `tests/run e2e --ignored timing_pods` measures swimlet alone \
-             in less time"
+            "there is no quick run of this suite: `tests/run e2e --ignored full_defaults_a_replica` measures \
+             swimlet and one tuning in less time"
         );
     }
     let run =
@@ -92,11 +82,6 @@ pub(crate) fn e2e(how: &How) -> anyhow::Result<Findings> {
 pub(super) fn kubernetes_version() -> anyhow::Result<String> {
     let version = output_of(Component::ApiServer.command()?.arg("--version"))?;
     Ok(version.trim().to_owned())
-}
-
-/// A third of 5,000 Nodes written at once.
-pub(super) fn mass() -> anyhow::Result<Phase> {
-    blocking_within(LIMITS, |progress| MASS.phase(progress))
 }
 
 /// The cargo that built this program, if it is known.
@@ -179,7 +164,8 @@ fn of_e2e(report: &Value) -> Vec<Figure> {
             let name = format!("{who}: crash to {what}, median");
             let figure = Figure::new(name, Unit::Millis, of(side, stage)["p50"].as_f64());
             figures.push(match (side, stage) {
-                ("with_swimlet", "unknown") => figure.aim(6_000.0),
+                ("with_swimlet", "unknown") => figure.aim(45_000.0),
+                ("with_swimlet", "endpoint_gone") => figure.aim(4_000.0),
                 _ => figure,
             });
         }
@@ -195,11 +181,13 @@ fn of_e2e(report: &Value) -> Vec<Figure> {
             tuning["living_nodes_marked"].as_f64(),
         ));
     }
-    let [ours, theirs] = ["with_swimlet", "in_tree"].map(|side| of(side, "endpoint_gone"));
-    let medians = ours["p50"].as_f64().zip(theirs["p50"].as_f64());
-    let ratio = medians.map(|(ours, theirs)| ours / theirs);
-    let name = "crash to endpoint gone, relative to Kubernetes alone";
-    figures.push(Figure::new(name, Unit::Ratio, ratio).aim(1.0 / 6.0));
+    let median = |side| of(side, "endpoint_gone")["p50"].as_f64();
+    for ((side, who), times_as_soon) in [(SIDES[2], 2.5), (SIDES[1], 6.0)] {
+        let medians = median("with_swimlet").zip(median(side));
+        let ratio = medians.map(|(ours, theirs)| ours / theirs);
+        let name = format!("crash to endpoint gone, relative to {who}");
+        figures.push(Figure::new(name, Unit::Ratio, ratio).aim(1.0 / times_as_soon));
+    }
     figures
 }
 
@@ -265,50 +253,6 @@ fn of_connections(report: &Value) -> Vec<Figure> {
         }
     }
     figures
-}
-
-fn of_mass(report: &Value) -> Vec<Figure> {
-    let figure =
-        |name, unit, at| Figure::new(name, unit, report.pointer(at).and_then(Value::as_f64));
-    vec![
-        figure(
-            "until the last Node is marked",
-            Unit::Millis,
-            "/all_nodes_written_ms",
-        )
-        .aim(10_000.0),
-        figure("losses of leadership", Unit::Count, "/leadership_lost").must(0.0),
-        figure("other Node watchers", Unit::Count, "/other_watchers"),
-        figure("seats before the failure", Unit::Count, "/seats_at_rest"),
-        figure(
-            "time queued for seats, all requests",
-            Unit::Seconds,
-            "/queued_for_seats_s",
-        ),
-        figure("Nodes marked", Unit::Throughput, "/nodes_per_second"),
-        figure(
-            "Nodes marked by a bare loop",
-            Unit::Throughput,
-            "/bare_loop_nodes_per_second",
-        ),
-        figure(
-            "until the last of their pods is marked",
-            Unit::Millis,
-            "/all_pods_marked_ms",
-        ),
-        figure("pods marked", Unit::Throughput, "/pods_per_second"),
-        figure(
-            "pods marked by Kubernetes alone",
-            Unit::Throughput,
-            "/in_tree/pods_per_second",
-        ),
-        figure(
-            "memory of the Node watcher",
-            Unit::Megabytes,
-            "/watching/resident_mib",
-        )
-        .aim(150.0),
-    ]
 }
 
 #[cfg(test)]

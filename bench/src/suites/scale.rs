@@ -1,5 +1,5 @@
-//! Measures swimlet as shipped, with node Leases off or slow: agents that enrol and run the proof check, and three
-//! aggregator processes on a real API server.
+//! Measures swimlet as shipped, with node Leases off or slow: agents that enrol and run the proof check, three
+//! aggregator processes with default settings on a real API server, and a replica on each node.
 
 mod aggregators;
 mod crashes;
@@ -10,6 +10,7 @@ mod options;
 mod overload;
 mod plan;
 mod results;
+mod run;
 mod server;
 mod slow_clock;
 mod supervisor;
@@ -23,22 +24,22 @@ use futures::FutureExt;
 use kube::Api;
 use swimlet_rig::{ControlPlane, User, eventually};
 
-use super::api;
-use super::swarm::{HOSTS, Run, Span};
 use crate::figures::{Figure, Findings, Phase, Unit};
-use crate::hosts::MEMBERS;
 use crate::machine::{Watch, now, resident_of_all_mb, resident_of_mb};
 use crate::progress::Progress;
-use crate::swarm::{Kubelets, Plan, Server, Swarm, Tempo, Volumes, node_name};
+use crate::swarm::{Kubelets, Plan, Server, Swarm, Volumes, node_name};
 use crate::table;
 use aggregators::{Aggregator, Resources};
 use monitor::Monitor;
 pub(crate) use options::Options;
 use options::{Leases, Step};
+use run::Run;
 pub(crate) use supervisor::run;
 pub(crate) use worker::run as work;
 use worker::{Job, Reporter};
 
+/// The first nodes host the aggregators.
+const HOSTS: usize = 3;
 const HEALTHY_WITHIN: Duration = Duration::from_mins(3);
 /// For this long after a node recovers, the aggregators are slower to mark it.
 const SETTLED: Duration = Duration::from_secs(30);
@@ -93,16 +94,12 @@ async fn measure(
     let swarm = Swarm::start(Plan {
         nodes,
         beside: tokio::runtime::Handle::current(),
-        server: Server {
-            kubeconfig: Some(cluster.kubeconfig(&User::Admin).await?),
-            shipped: Some(kubelets.clone()),
-            ..Server::default()
+        server: Server::Real {
+            kubeconfig: cluster.kubeconfig(&User::Admin).await?,
+            kubelets: kubelets.clone(),
         },
-        threads: MEMBERS,
         threads_per_core: options.threads_per_core.into(),
         noting: false,
-        // The whole process is on the slow clock.
-        tempo: Tempo::of_machine(),
     })
     .await?;
     let millicores = options.aggregator_millicores;
@@ -161,17 +158,17 @@ impl Scale<'_> {
 
     /// Runs a phase. If it fails before it has recorded anything, its load and its false marks are still recorded.
     async fn attempt(&mut self, phase: impl AsyncFnOnce(&mut Self) -> Result<()>) -> Result<()> {
-        let span = self.run.begin();
+        let watch = Watch::start();
         let recorded = self.run.phases.len();
         let outcome = phase(self).await;
         if outcome.is_err() && self.run.phases.len() == recorded {
-            self.record("an aborted phase", span, Vec::new());
+            self.record("an aborted phase", watch, Vec::new());
         }
         outcome
     }
 
     async fn start(&mut self) -> Result<()> {
-        let (span, nodes) = (self.run.begin(), self.nodes);
+        let (watch, nodes) = (Watch::start(), self.nodes);
         server::mount_ca(self.kubelets).await?;
         for aggregator in &self.aggregators {
             let answer = async || Ok(aggregator.view());
@@ -189,7 +186,7 @@ impl Scale<'_> {
                 progress.reached(joined)
             })
             .await?;
-        let started = span.watch.seconds();
+        let started = watch.seconds();
         let converged = self.recover(SETTLED).await?;
         self.kubelets.finish_start();
         let enrolled = self
@@ -209,6 +206,7 @@ impl Scale<'_> {
         ];
         for (what, kind) in [
             ("a Node", "nodes"),
+            ("a replica", "namespaces/default/pods"),
             ("an agent pod", "namespaces/swimlet-system/pods"),
         ] {
             let object = self
@@ -222,7 +220,7 @@ impl Scale<'_> {
                 object.len() as f64 / 1e3,
             ));
         }
-        self.end("start", span, figures, converged)?;
+        self.end("start", watch, figures, converged)?;
         if let Some(millicores) = self.options.aggregator_millicores {
             for aggregator in &mut self.aggregators {
                 aggregator.limit_cpu(millicores, self.job.clock.factor)?;
@@ -232,7 +230,7 @@ impl Scale<'_> {
     }
 
     async fn idle(&mut self) -> Result<()> {
-        let span = self.run.begin();
+        let watch = Watch::start();
         let (before, time) = (self.views(), self.options.rest());
         let load = server::load(self.cluster, self.kubelets, time, self.run.progress).await?;
         ensure!(
@@ -244,7 +242,7 @@ impl Scale<'_> {
             .into_iter()
             .zip(self.views())
             .filter_map(|(before, after)| {
-                Some((after?.api_requests - before?.api_requests) / span.watch.seconds())
+                Some((after?.api_requests - before?.api_requests) / watch.seconds())
             });
         let processes = self
             .aggregators
@@ -272,11 +270,11 @@ impl Scale<'_> {
             Leases::Off => "idle with Leases off",
             Leases::Slow => "idle",
         };
-        self.end(what, span, figures, recovered)
+        self.end(what, watch, figures, recovered)
     }
 
     async fn lose_aggregators(&mut self) -> Result<()> {
-        let (span, leader) = (self.run.begin(), self.leader().await?);
+        let (watch, leader) = (Watch::start(), self.leader().await?);
         for lost in [leader, (leader + 1) % HOSTS] {
             self.aggregators[lost].freeze()?;
         }
@@ -284,15 +282,15 @@ impl Scale<'_> {
         let peak = self.aggregators[(leader + 2) % HOSTS].peak_mb().ok();
         let peak = Figure::new("peak memory of the last aggregator", Unit::Megabytes, peak);
         let figures = vec![peak.must(self.resources.memory_mb)];
-        self.end("two aggregators are lost", span, figures, recovered)?;
+        self.end("two aggregators are lost", watch, figures, recovered)?;
 
-        let span = self.run.begin();
+        let watch = Watch::start();
         self.kill_aggregators()?;
         self.aggregators
             .iter_mut()
             .try_for_each(Aggregator::restart)?;
         let recovered = self.recover(FALSE_MARK_WINDOW).await?;
-        self.end("all aggregators restart", span, Vec::new(), recovered)
+        self.end("all aggregators restart", watch, Vec::new(), recovered)
     }
 
     async fn default_leases(mut self) -> Result<()> {
@@ -317,7 +315,7 @@ impl Scale<'_> {
         let (watch, load) = tokio::select! {
             measured = measuring => measured,
             () = self.kubelets.renew_leases(DEFAULT_LEASE) => bail!("the Lease renewals stopped"),
-            () = api::follow(leases) => bail!("the Lease watch stopped"),
+            () = server::follow(leases) => bail!("the Lease watch stopped"),
         };
         let load = load?;
         let relative = |cores| {
@@ -386,7 +384,7 @@ impl Scale<'_> {
     fn end(
         &mut self,
         what: &str,
-        span: Span,
+        watch: Watch,
         mut figures: Vec<Figure>,
         recovered: f64,
     ) -> Result<()> {
@@ -396,7 +394,7 @@ impl Scale<'_> {
             recovered,
         );
         figures.push(recovery.must(HEALTHY_WITHIN.as_secs_f64()));
-        self.record(what, span, figures);
+        self.record(what, watch, figures);
         ensure!(
             recovered.is_finite(),
             "the cluster did not recover in the phase `{what}`"
@@ -405,7 +403,7 @@ impl Scale<'_> {
     }
 
     /// Records a phase, and prints it at once, because a large run takes long.
-    fn record(&mut self, what: &str, span: Span, mut figures: Vec<Figure>) {
+    fn record(&mut self, what: &str, watch: Watch, mut figures: Vec<Figure>) {
         let peak = Figure::new(
             "peak memory of an aggregator",
             Unit::Megabytes,
@@ -433,7 +431,7 @@ impl Scale<'_> {
             name = format!("{name}, with aggregators limited to {millicores}m");
             figures.extend(aggregators::take_throttling(&mut self.aggregators));
         }
-        self.run.end_phase(name, span, figures);
+        self.run.end_phase(name, watch, figures);
         self.run.progress.end();
         log(&table::of(&Findings {
             phases: Vec::from_iter(self.run.phases.last().cloned()),

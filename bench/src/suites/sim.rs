@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
-use swimlet_sim::measure::{
-    self, CellCounts, Detection, Times, cells, foca_detection, grid_cell, plan, totals,
+use swimlet_sim::{
+    CellCounts, Detection, FALSE_DOWNS_AT_HEALTHY_MAX_PPM, FALSE_DOWNS_MAX_PPM, LARGEST, Profile,
+    STEPS, Times, TopologyError, detection_max_ms, detection_sizes, foca_detection, grid_cell,
+    grid_cells, grid_totals, in_parallel, measure_steady,
 };
-use swimlet_sim::{Profile, TopologyError};
 
 use crate::figures::{Figure, Findings, Phase, Series, Unit};
 use crate::limits::{Limits, blocking_within};
@@ -37,9 +38,9 @@ pub(crate) fn run(how: &How, options: &Options) -> anyhow::Result<Findings> {
 }
 
 fn simulate(quick: bool, seed: u64, progress: &mut Progress) -> anyhow::Result<Findings> {
-    let sizes = plan::detection_sizes(quick)
+    let sizes = detection_sizes(quick)
         .iter()
-        .chain((!quick).then_some(&plan::LARGEST));
+        .chain((!quick).then_some(&LARGEST));
     let mut phases = Vec::new();
     for &(nodes, crashes, worlds) in sizes {
         phases.push(detection(nodes, crashes, worlds, seed, progress)?);
@@ -66,7 +67,7 @@ fn detection(
     let name = format!("{nodes} simulated nodes lose power, one after the other");
     let seeds: Vec<u64> = (seed..seed + worlds).collect();
     let watch = Watch::start();
-    let threads = plan::threads(nodes);
+    let threads = swimlet_sim::threads(nodes);
     // In a large cluster, one seed takes foca longer than all seeds take swimlet.
     let seeds_of_foca = if threads == 1 { &seeds[..1] } else { &seeds };
     let (mut figures, mut series) = (Vec::new(), Vec::new());
@@ -74,10 +75,10 @@ fn detection(
         let who = format!("swimlet, {}", format!("{profile:?}").to_lowercase());
         let what = format!("{name} ({who})");
         let worlds = in_steps(&what, &seeds, threads, progress, |seed, step| {
-            measure::detection(nodes, profile, crashes, seed, step)
+            swimlet_sim::detection(nodes, profile, crashes, seed, step)
         })?;
         let [p50, p99] = times(&who, "crash to mark", &Times::of_all(&worlds));
-        figures.extend(match plan::detection_max_ms(nodes, profile) {
+        figures.extend(match detection_max_ms(nodes, profile) {
             Some(max) => [p50.aim(max[0] as f64), p99.aim(max[1] as f64)],
             None => [p50, p99],
         });
@@ -117,7 +118,7 @@ fn rest(nodes: u32, seed: u64, progress: &mut Progress) -> anyhow::Result<Phase>
     let name = format!("{nodes} simulated nodes in steady state");
     progress.begin(&name, 1);
     let watch = Watch::start();
-    let steady = measure::steady(nodes, REST_S, seed, || 0.0)?;
+    let steady = measure_steady(nodes, REST_S, seed, || 0.0)?;
     let figures = vec![
         Figure::new(
             "datagrams sent per member",
@@ -158,7 +159,7 @@ fn times(who: &str, what: &str, times: &Times) -> [Figure; 2] {
 
 /// Runs Lifeguard's anomalies (arXiv 1707.00788 §V) in clusters of 128, for swimlet and foca.
 fn grid(quick: bool, seed: u64, progress: &mut Progress) -> anyhow::Result<Phase> {
-    let mut cells = cells(seed, if quick { 1 } else { GRID_SEEDS });
+    let mut cells = grid_cells(seed, if quick { 1 } else { GRID_SEEDS });
     if quick {
         cells.retain(|cell| cell.sick == 24 && cell.held_ms == 16_000);
     }
@@ -166,8 +167,8 @@ fn grid(quick: bool, seed: u64, progress: &mut Progress) -> anyhow::Result<Phase
     progress.begin(name, cells.len() as u64);
     let watch = Watch::start();
     let tell = |done| progress.reached(done as u64);
-    let counts = measure::each(&cells, usize::MAX, tell, grid_cell)?;
-    let totals = totals(&counts);
+    let counts = in_parallel(&cells, usize::MAX, tell, grid_cell)?;
+    let totals = grid_totals(&counts);
     let count = |name: &str, count: u64| Figure::new(name, Unit::Count, count as f64);
     let part = |ppm: u64| ppm as f64 / 1_000_000.0;
     let ratio = |name: &str, ppm: u64| Figure::new(name, Unit::Ratio, part(ppm));
@@ -179,9 +180,8 @@ fn grid(quick: bool, seed: u64, progress: &mut Progress) -> anyhow::Result<Phase
             "relative to foca, at healthy members",
             totals.at_healthy_ppm,
         )
-        .aim(part(plan::FALSE_DOWNS_AT_HEALTHY_MAX_PPM)),
-        ratio("relative to foca, at all members", totals.all_ppm)
-            .aim(part(plan::FALSE_DOWNS_MAX_PPM)),
+        .aim(part(FALSE_DOWNS_AT_HEALTHY_MAX_PPM)),
+        ratio("relative to foca, at all members", totals.all_ppm).aim(part(FALSE_DOWNS_MAX_PPM)),
     ];
     let by_sick = |who: &str, false_all: fn(&(CellCounts, CellCounts)) -> u64| {
         let points = cells.iter().zip(&counts);
@@ -199,7 +199,7 @@ fn grid(quick: bool, seed: u64, progress: &mut Progress) -> anyhow::Result<Phase
     })
 }
 
-/// Like [`measure::each`], for simulations that may take minutes and so report progress after each step.
+/// Like [`swimlet_sim::in_parallel`], for simulations that may take minutes and so report progress after each step.
 fn in_steps<R: Send>(
     what: &str,
     seeds: &[u64],
@@ -207,9 +207,9 @@ fn in_steps<R: Send>(
     progress: &mut Progress,
     run: impl Fn(u64, &dyn Fn()) -> Result<R, TopologyError> + Sync,
 ) -> anyhow::Result<Vec<R>> {
-    progress.begin(what, seeds.len() as u64 * u64::from(measure::STEPS));
+    progress.begin(what, seeds.len() as u64 * u64::from(STEPS));
     let done = AtomicU64::new(0);
     let step = || progress.reached(done.fetch_add(1, Ordering::Relaxed) + 1);
     let run = |seed| run(seed, &step);
-    Ok(measure::each(seeds, threads_max, drop, run)?)
+    Ok(in_parallel(seeds, threads_max, drop, run)?)
 }

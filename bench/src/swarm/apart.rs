@@ -6,7 +6,7 @@
 use std::io;
 use std::sync::mpsc;
 
-use swimlet_transport::runtime::single_threaded;
+use swimlet_transport::single_threaded_runtime;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -28,7 +28,7 @@ impl Apart {
 
     /// Starts one thread with the given name, running the runtime that an agent uses in production.
     pub(super) fn as_agent(thread: &str) -> io::Result<Self> {
-        Self::of(thread, single_threaded)
+        Self::of(thread, single_threaded_runtime)
     }
 
     /// Builds the runtime on a dedicated thread, which owns it.

@@ -1,4 +1,4 @@
-//! A swarm's fake API server and simulated kubelets. They have their own runtime, so that their CPU
+//! A swarm's API server and simulated kubelets. They have their own runtime, so that their CPU
 //! time is measured separately.
 
 #![expect(
@@ -6,19 +6,21 @@
     reason = "these tasks belong to a benchmark, and end with it"
 )]
 
+use std::fmt::Debug;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use futures::TryStreamExt;
-use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::Api;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::runtime::{WatchStreamExt, watcher};
-use kube::{Client, Config, ResourceExt};
-use swimlet_standin::{HollowKubelet, KubeletSpec, Options, Standin};
+use kube::{Client, Config, Resource, ResourceExt};
+use serde::de::DeserializeOwned;
+use swimlet_fake_api::{FakeApi, HollowKubelet, KubeletSpec, Options};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle as Runtime;
@@ -26,13 +28,15 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::{Kubelets, Tempo, index_of, node_name};
-use swimlet_demo::AgentPods;
-use swimlet_demo::loopback::NAMESPACE;
-use swimlet_member::config::Seed;
+use super::{Kubelets, index_of, node_name};
+use crate::machine::now;
+use swimlet_demo::{AgentPods, NAMESPACE};
+use swimlet_member::Seed;
 
-/// The Lease duration in renewal periods, as in Kubernetes.
-const RENEWALS_EACH: u32 = 4;
+/// Hollow kubelets renew their Leases rarely, so that most of this process's work is the mesh's.
+const KUBELET_PERIOD: Duration = Duration::from_secs(100);
+/// Four renewal periods, as in Kubernetes.
+const LEASE_DURATION_S: i32 = 400;
 /// The buffer size for Node changes, per node: enough for a crash and a recovery, with a margin.
 const CHANGES_EACH: usize = 8;
 /// The number of kubelets that share one healthz port. One port each would take a third of the open files, and a
@@ -41,38 +45,45 @@ const HEALTHZ_SHARED_BY: usize = 50;
 const WELL: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nConnection: close\r\n\r\nok";
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// A Node's Ready condition changed its status.
+/// What has a Ready condition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Subject {
+    Node,
+    /// The replica that each node runs with [`Server::Real`].
+    Replica,
+}
+
+/// The Ready condition of a Node or of its replica changed its status.
 #[derive(Clone, Debug)]
 pub(crate) struct Change {
     /// The node's index.
     pub(crate) node: usize,
+    pub(crate) subject: Subject,
     /// `True`, `False` or `Unknown`.
     pub(crate) status: String,
-    /// When the watch delivered the change, by the members' clocks.
-    pub(crate) at: Duration,
+    /// When the watch delivered the change.
+    pub(crate) at: Instant,
 }
 
-/// The configuration of the API server and the hollow kubelets.
-pub(crate) struct Server {
-    /// The admin kubeconfig of a real API server, which has the namespace `swimlet-system`. If `None`, a fake API
-    /// server runs in this process.
-    pub(crate) kubeconfig: Option<PathBuf>,
-    /// How often each kubelet checks its Node and renews its Lease.
-    pub(crate) kubelet_period: Duration,
-    /// Replaces the hollow kubelets. Agents then enrol and run the proof check, and the caller starts the aggregators.
-    pub(crate) shipped: Option<Arc<Kubelets>>,
-}
-
-impl Default for Server {
-    /// A fake API server, and kubelets that renew their Leases rarely (docs/operate/relaxed.md), so that most of
-    /// this process's work is the mesh's.
-    fn default() -> Self {
-        Self {
-            kubeconfig: None,
-            kubelet_period: Duration::from_secs(100),
-            shipped: None,
+impl Change {
+    pub(crate) fn is_mark(&self) -> bool {
+        match self.subject {
+            Subject::Node => self.status == "Unknown",
+            Subject::Replica => self.status == "False",
         }
     }
+}
+
+/// The API server and its kubelets.
+pub(crate) enum Server {
+    /// A fake API server in this process, with hollow kubelets.
+    Fake,
+    /// Agents enrol and run the proof check, and the caller starts the aggregators.
+    Real {
+        /// The admin's kubeconfig. The server has the namespace `swimlet-system`.
+        kubeconfig: PathBuf,
+        kubelets: Arc<Kubelets>,
+    },
 }
 
 /// The API server and the simulated kubelets of a swarm.
@@ -80,9 +91,7 @@ pub(super) struct ApiSide {
     beside: Runtime,
     /// The address at which agents check that the API server is reachable.
     seed: Seed,
-    kubelet_period: Duration,
-    shipped: Option<Arc<Kubelets>>,
-    standin: Arc<Standin>,
+    backend: Backend,
     /// The client that all kubelets share.
     client: Client,
     pods: AgentPods,
@@ -90,6 +99,11 @@ pub(super) struct ApiSide {
     /// The listeners that simulate the kubelets' healthz port, `:10248`.
     healthz: Vec<SocketAddr>,
     tasks: JoinSet<()>,
+}
+
+enum Backend {
+    Fake(Arc<FakeApi>),
+    Real(Arc<Kubelets>),
 }
 
 /// A node's kubelet.
@@ -106,52 +120,53 @@ pub(super) enum Kind {
     Shipped(Arc<Kubelets>),
 }
 
+impl Server {
+    /// Starts or finds the server, and returns it with its address and a client.
+    async fn connect(self, nodes: usize) -> anyhow::Result<(Backend, Seed, Client)> {
+        let (backend, config) = match self {
+            Self::Fake => {
+                let options = Options {
+                    namespaces: vec![NAMESPACE.to_owned()],
+                    history_per_resource: 4_096.max(nodes * CHANGES_EACH),
+                    ..Options::default()
+                };
+                let fake_api = FakeApi::start(options).await?;
+                let config = fake_api.config("kubelets");
+                (Backend::Fake(Arc::new(fake_api)), config)
+            }
+            Self::Real {
+                kubeconfig,
+                kubelets,
+            } => (Backend::Real(kubelets), admin(&kubeconfig).await?),
+        };
+        let host = config.cluster_url.host().context("no host")?.to_owned();
+        let port = config.cluster_url.port_u16().unwrap_or(443);
+        Ok((backend, Seed { host, port }, Client::try_from(config)?))
+    }
+}
+
 impl ApiSide {
     /// Starts the API server side for `nodes` nodes on the runtime `beside`.
     pub(super) async fn start(
         beside: Runtime,
         nodes: usize,
         server: Server,
-        tempo: &'static Tempo,
     ) -> anyhow::Result<Self> {
-        let options = Options {
-            namespaces: vec![NAMESPACE.to_owned()],
-            history_per_resource: 4_096.max(nodes * CHANGES_EACH),
-            ..Options::default()
-        };
         let (sender, changes) = mpsc::channel(1_024 + nodes * CHANGES_EACH);
-        let is_shipped = server.shipped.is_some();
-        let starting = async move {
-            let (standin, seed) = match &server.kubeconfig {
-                None => {
-                    let standin = Standin::start(options).await?;
-                    let (host, port) =
-                        (standin.address().ip().to_string(), standin.address().port());
-                    (standin, Seed { host, port })
-                }
-                Some(path) => {
-                    let config = admin(path).await?;
-                    let host = config.cluster_url.host().context("no host")?.to_owned();
-                    let port = config.cluster_url.port_u16().unwrap_or(443);
-                    let standin = Standin::in_front_of(config.clone(), options).await?;
-                    if is_shipped {
-                        // Only hollow kubelets need the proxy.
-                        let client = Client::try_from(config)?;
-                        return Ok((standin, Seed { host, port }, client.clone(), client));
-                    }
-                    (standin, Seed { host, port })
-                }
-            };
-            let client = standin.client_named("kubelets")?;
-            let harness = standin.client_named("harness")?;
-            anyhow::Ok((standin, seed, client, harness))
-        };
-        let (standin, seed, client, harness) = beside.spawn(starting).await??;
+        let (backend, seed, client) = beside.spawn(server.connect(nodes)).await??;
         let mut tasks = JoinSet::new();
-        tasks.spawn_on(
-            watch(harness, tempo, server.shipped.clone(), sender),
-            &beside,
-        );
+        let kubelets = match &backend {
+            Backend::Fake(_) => None,
+            Backend::Real(kubelets) => Some(kubelets.clone()),
+        };
+        if let Some(kubelets) = kubelets.clone() {
+            let pods = Api::namespaced(client.clone(), "default");
+            let read = move |pod| read_replica(pod, &kubelets);
+            tasks.spawn_on(watch(pods, Subject::Replica, read, sender.clone()), &beside);
+        }
+        let read = move |node| read_node(node, kubelets.as_deref());
+        let watching = watch(Api::all(client.clone()), Subject::Node, read, sender);
+        tasks.spawn_on(watching, &beside);
         let pods = AgentPods::new(client.clone());
         tasks.spawn_on(pods.clone().echo_requests(), &beside);
         let mut healthz = Vec::new();
@@ -164,9 +179,7 @@ impl ApiSide {
         Ok(Self {
             beside,
             seed,
-            kubelet_period: server.kubelet_period,
-            shipped: server.shipped,
-            standin: Arc::new(standin),
+            backend,
             client,
             pods,
             changes,
@@ -175,9 +188,12 @@ impl ApiSide {
         })
     }
 
-    /// The configuration of an aggregator's client.
-    pub(super) fn config(&self) -> Config {
-        self.standin.config("swimlet")
+    /// The configuration of an aggregator's client; `None` if the caller starts the aggregators.
+    pub(super) fn config(&self) -> Option<Config> {
+        match &self.backend {
+            Backend::Fake(fake_api) => Some(fake_api.config("swimlet")),
+            Backend::Real(_) => None,
+        }
     }
 
     /// Returns the address at which agents check that the API server is reachable.
@@ -203,32 +219,32 @@ impl ApiSide {
             kind,
             pods: self.pods.clone(),
         };
-        if let Some(kubelets) = &self.shipped {
-            kubelets
-                .register(index, (address, kubelets.port).into())
-                .await?;
-            return Ok(kubelet(Kind::Shipped(kubelets.clone())));
-        }
-        let lease = self.kubelet_period * RENEWALS_EACH;
+        let fake_api = match &self.backend {
+            Backend::Fake(fake_api) => fake_api.clone(),
+            Backend::Real(kubelets) => {
+                let port = (address, kubelets.port).into();
+                kubelets.register(index, port).await?;
+                return Ok(kubelet(Kind::Shipped(kubelets.clone())));
+            }
+        };
         let spec = KubeletSpec {
             zone: Some(zone.to_owned()),
             address,
-            period: self.kubelet_period,
-            lease_duration_s: i32::try_from(lease.as_secs())?,
+            period: KUBELET_PERIOD,
+            lease_duration_s: LEASE_DURATION_S,
             ..KubeletSpec::new(node_name(index))
         };
-        let (standin, client) = (self.standin.clone(), self.client.clone());
-        let pods = self.pods.clone();
+        let (client, pods) = (self.client.clone(), self.pods.clone());
         let starting = async move {
             // Create the pod first, so that the kubelet starts it when it registers.
             pods.create(&spec.name).await?;
-            anyhow::Ok(standin.kubelet_through(client, spec).await?)
+            anyhow::Ok(fake_api.kubelet_through(client, spec).await?)
         };
         let hollow = self.beside.spawn(starting).await??;
         Ok(kubelet(Kind::Hollow(Arc::new(hollow))))
     }
 
-    /// Returns the changes of the Nodes' Ready status since the last call.
+    /// Returns the changes of Ready conditions since the last call.
     pub(super) fn changes(&mut self) -> Vec<Change> {
         std::iter::from_fn(|| self.changes.try_recv().ok()).collect()
     }
@@ -236,8 +252,10 @@ impl ApiSide {
     /// Stops the API server side and all kubelets.
     pub(super) async fn stop(mut self) {
         self.tasks.abort_all();
-        if let Some(standin) = Arc::into_inner(self.standin) {
-            let stopping = self.beside.spawn(standin.shutdown());
+        if let Backend::Fake(fake_api) = self.backend
+            && let Some(fake_api) = Arc::into_inner(fake_api)
+        {
+            let stopping = self.beside.spawn(fake_api.shutdown());
             if let Err(error) = stopping.await {
                 tracing::warn!(%error, "the fake API server did not stop cleanly");
             }
@@ -314,51 +332,62 @@ async fn admin(kubeconfig: &Path) -> anyhow::Result<Config> {
     Ok(Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?)
 }
 
-/// Sends each change of a Node's Ready status to `changes`, until the receiver is dropped.
-async fn watch(
-    client: Client,
-    tempo: &'static Tempo,
-    kubelets: Option<Arc<Kubelets>>,
+/// Sends each change of a Ready status to `changes`, until the receiver is dropped. `read` returns an object's node
+/// and that status.
+async fn watch<K: Resource + Clone + Debug + DeserializeOwned + Send + 'static>(
+    api: Api<K>,
+    subject: Subject,
+    read: impl Fn(K) -> Option<(usize, String)>,
     changes: mpsc::Sender<Change>,
 ) {
-    let nodes = watcher(Api::<Node>::all(client), watcher::Config::default());
-    let mut nodes = std::pin::pin!(nodes.default_backoff().applied_objects());
+    let objects = watcher(api, watcher::Config::default());
+    let mut objects = std::pin::pin!(objects.default_backoff().applied_objects());
     let mut known = std::collections::HashMap::new();
     loop {
-        let node = match nodes.try_next().await {
-            Ok(Some(node)) => node,
+        let object = match objects.try_next().await {
+            Ok(Some(object)) => object,
             Ok(None) => return,
             Err(error) => {
-                tracing::debug!(%error, "the benchmark's Node watch restarts");
+                tracing::debug!(%error, ?subject, "the benchmark's watch restarts");
                 continue;
             }
         };
-        let name = node.name_any();
-        let status = node.status.unwrap_or_default();
-        let is_asked = status
-            .node_info
-            .is_some_and(|info| !info.kube_proxy_version.is_empty());
-        let mut conditions = status.conditions.into_iter().flatten();
-        let Some(ready) = conditions.find(|condition| condition.type_ == "Ready") else {
+        let Some((node, status)) = read(object) else {
             continue;
         };
-        let Some(index) = index_of(&name) else {
-            continue;
-        };
-        if let Some(kubelets) = &kubelets {
-            kubelets.observe(index, ready.status != "True", is_asked);
-        }
-        let before = known.insert(index, ready.status.clone());
-        if before.is_none_or(|before| before == ready.status) {
+        let before = known.insert(node, status.clone());
+        if before.is_none_or(|before| before == status) {
             continue;
         }
         let change = Change {
-            node: index,
-            status: ready.status,
-            at: tempo.elapsed(),
+            node,
+            subject,
+            status,
+            at: now(),
         };
         if changes.send(change).await.is_err() {
             return;
         }
     }
+}
+
+fn read_node(node: Node, kubelets: Option<&Kubelets>) -> Option<(usize, String)> {
+    let (index, status) = (index_of(&node.name_any())?, node.status?);
+    let is_asked = status
+        .node_info
+        .is_some_and(|info| !info.kube_proxy_version.is_empty());
+    let mut conditions = status.conditions?.into_iter();
+    let ready = conditions.find(|condition| condition.type_ == "Ready")?;
+    if let Some(kubelets) = kubelets {
+        kubelets.observe(index, ready.status != "True", is_asked);
+    }
+    Some((index, ready.status))
+}
+
+fn read_replica(pod: Pod, kubelets: &Kubelets) -> Option<(usize, String)> {
+    let index = index_of(&pod.spec?.node_name?)?;
+    let mut conditions = pod.status?.conditions?.into_iter();
+    let ready = conditions.find(|condition| condition.type_ == "Ready")?;
+    kubelets.observe_replica(index, ready.status != "True");
+    Some((index, ready.status))
 }

@@ -20,8 +20,8 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, Time};
 use kube::Client;
 use serde_json::{Value, json};
-use swimlet_agent::{Spec, config::EnrolmentFiles, enrol::Enroller};
-use swimlet_member::certificate::Lifetimes;
+use swimlet_agent::{Enroller, EnrolmentFiles, Spec};
+use swimlet_member::Lifetimes;
 use swimlet_protocol::Zone;
 use swimlet_rig::{ControlPlane, User};
 use tokio::net::TcpListener;
@@ -33,6 +33,10 @@ use port::Port;
 pub(crate) use volumes::Volumes;
 
 const PODS: &str = "/api/v1/namespaces/swimlet-system/pods";
+const REPLICAS: &str = "/api/v1/namespaces/default/pods";
+const REPLICA_SETS: &str = "/apis/apps/v1/namespaces/default/replicasets";
+/// A ReplicaSet runs on at least this many consecutive nodes. So it outlives a zone, and ten nodes that crash.
+const REPLICAS_EACH: usize = 12;
 const TOKENS: &str = "/api/v1/namespaces/swimlet-system/serviceaccounts/swimlet-agent/token";
 const AGENTS: &str = "/apis/apps/v1/namespaces/swimlet-system/daemonsets/swimlet-agent";
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
@@ -57,6 +61,8 @@ pub(crate) struct Kubelets {
     pub(crate) admin: Rest,
     reviewer: Rest,
     daemon_set: Value,
+    /// Each node runs one pod of one of them.
+    replica_sets: Vec<Value>,
     /// Has the mesh's CA bundle, and a folder with the volumes of each agent pod.
     folder: PathBuf,
     /// The port on which all kubelets serve.
@@ -76,6 +82,7 @@ struct Kubelet {
     /// The Lease as last stored.
     lease: Mutex<Value>,
     is_marked: AtomicBool,
+    is_replica_marked: AtomicBool,
     /// Whether the Node carries a heartbeat request.
     is_asked: AtomicBool,
 }
@@ -154,6 +161,7 @@ impl Kubelets {
         let listener = port::listen_for_all()?;
         let kubelets = Arc::new(Self {
             daemon_set: admin.get(AGENTS).await?.parse()?,
+            replica_sets: create_replica_sets(&admin, nodes).await?,
             admin,
             reviewer: Rest::new(cluster, &User::node(&node_name(0))).await?,
             folder: volumes.folder.clone(),
@@ -200,11 +208,13 @@ impl Kubelets {
         self.renewals.load(Relaxed)
     }
 
-    /// Returns the number of Nodes that are not Ready.
+    /// Returns the number of nodes whose Node or replica is not Ready.
     pub(crate) fn marked(&self) -> usize {
         let kubelets = self.nodes.iter().filter_map(OnceLock::get);
         kubelets
-            .filter(|kubelet| kubelet.is_marked.load(Relaxed))
+            .filter(|kubelet| {
+                kubelet.is_marked.load(Relaxed) || kubelet.is_replica_marked.load(Relaxed)
+            })
             .count()
     }
 
@@ -216,7 +226,14 @@ impl Kubelets {
         }
     }
 
-    /// Creates a Node with its Lease and its agent pod, and mounts the pod's tokens.
+    /// Takes the place of a kubelet's watch of its pods.
+    pub(super) fn observe_replica(&self, index: usize, is_marked: bool) {
+        if let Ok(kubelet) = self.get(index) {
+            kubelet.is_replica_marked.store(is_marked, Relaxed);
+        }
+    }
+
+    /// Creates a Node with its Lease, its replica and its agent pod, and mounts that pod's tokens.
     pub(super) async fn register(&self, index: usize, address: SocketAddr) -> Result<()> {
         let (name, admin) = (node_name(index), &self.admin);
         let kubelet = Kubelet {
@@ -224,6 +241,7 @@ impl Kubelets {
             name: name.clone(),
             lease: Mutex::default(),
             is_marked: AtomicBool::new(false),
+            is_replica_marked: AtomicBool::new(false),
             is_asked: AtomicBool::new(false),
         };
         // The aggregators check the port as soon as they see the Node.
@@ -237,6 +255,9 @@ impl Kubelets {
         *lease = admin
             .create(LEASES, objects::lease(&node, self.lease_duration))
             .await?;
+        let set = &self.replica_sets[replica_set_of(index, self.nodes.len())];
+        admin.create(REPLICAS, objects::pod(set, &name)).await?;
+        self.report_running(REPLICAS, index).await?;
         let pod = admin
             .create(PODS, objects::pod(&self.daemon_set, &name))
             .await?;
@@ -276,10 +297,15 @@ impl Kubelets {
 
     /// Reports the agent pod as running and Ready.
     pub(super) async fn report_pod(&self, index: usize) -> Result<()> {
+        self.report_running(PODS, index).await
+    }
+
+    /// Reports the node's pod among `pods` as running and Ready.
+    async fn report_running(&self, pods: &str, index: usize) -> Result<()> {
         let Kubelet { name, port, .. } = self.get(index)?;
         let status = objects::pod_status(port.address.ip());
         self.admin
-            .patch_status(&format!("{PODS}/{name}"), status)
+            .patch_status(&format!("{pods}/{name}"), status)
             .await
     }
 
@@ -351,6 +377,30 @@ impl Kubelets {
                     .await?;
             }
         }
+        let is_running = matches!(duty, Duty::CheckStatus) && !kubelet.port.is_silent();
+        if is_running && kubelet.is_replica_marked.load(Relaxed) {
+            self.report_running(REPLICAS, index).await?;
+        }
         Ok(())
     }
+}
+
+fn replica_set_of(index: usize, nodes: usize) -> usize {
+    index * (nodes / REPLICAS_EACH).max(1) / nodes
+}
+
+/// No controller runs, so each ReplicaSet keeps the status that it has with all pods Ready.
+async fn create_replica_sets(admin: &Rest, nodes: usize) -> Result<Vec<Value>> {
+    let indexes = Vec::from_iter((0..nodes).map(|index| replica_set_of(index, nodes)));
+    let mut sets = Vec::new();
+    for pods in indexes.chunk_by(usize::eq) {
+        let name = format!("web-{}", pods[0]);
+        let set = objects::replica_set(&name, pods.len());
+        sets.push(admin.create(REPLICA_SETS, set).await?);
+        let status = objects::replica_set_status(pods.len());
+        admin
+            .patch_status(&format!("{REPLICA_SETS}/{name}"), status)
+            .await?;
+    }
+    Ok(sets)
 }

@@ -1,15 +1,13 @@
 //! A whole cluster in one process: thousands of production agents and three aggregators on loopback
-//! sockets, with a fake API server and simulated kubelets.
+//! sockets, with simulated kubelets. The suites `scale`, `agent` and `peers` share it.
 //!
-//! Unlike in production, members share names, records, threads, a clock rate and the open file limit,
-//! and their probe latency is recorded.
+//! Unlike in production, members share names, records, threads and the open file limit.
 
 mod apart;
 mod api;
 mod judges;
 mod kubelets;
 mod node;
-mod pace;
 mod restarts;
 mod waves;
 
@@ -20,38 +18,36 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use swimlet_judge::{Profile, Verdict};
 use swimlet_mesh::{Commons, Event as MeshEvent};
 use swimlet_protocol::{MemberKey, MemberState, Role, Zone};
 use swimlet_transport::{Stats as TransportStats, Transport};
-use swimlet_verdict::{Profile, Verdict};
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
+use crate::hosts::MEMBERS;
 use apart::Apart;
 use api::ApiSide;
 use node::{Node, chosen};
-use pace::Pace;
 use swimlet_aggregator::{self as aggregator, Aggregator};
-use swimlet_demo::loopback::{AGGREGATORS, Loopback, Place};
-use swimlet_member::activity::{Activity, Notification, Subscriber};
-use swimlet_member::round_trips::RoundTrips;
-use swimlet_member::start::Tasks;
-use swimlet_member::swarm::Shared;
-use swimlet_process::os::{descriptor_limit, raise_descriptor_limit};
+use swimlet_demo::{AGGREGATORS, Loopback, Place};
+use swimlet_member::{Activity, Notification, Shared, Subscriber, Tasks};
+use swimlet_process::{descriptor_limit, raise_descriptor_limit};
 
-pub(crate) use api::{Change, Server};
+pub(crate) use api::{Change, Server, Subject};
 pub(crate) use judges::Judges;
 pub(crate) use kubelets::{Kubelets, Rest, Volumes};
-pub(crate) use swimlet_telemetry::Tempo;
 
+/// The number of nodes that a machine can start at once in real time.
+pub(crate) const WAVE: usize = 32;
 /// The zones, which are assigned to nodes round-robin.
 const ZONES: [&str; 3] = ["zone-a", "zone-b", "zone-c"];
 /// The maximum number of nodes: their addresses differ in only two bytes.
 const NODES_MAX: usize = 60_000;
 /// File descriptors per node: its mesh socket and its kubelet's port. A dead node uses one more.
 const DESCRIPTORS_EACH: usize = 2;
-/// The same with [`Server::shipped`]: the mesh socket, and both ends of the proof check's connection. A dead node
+/// The same with [`Server::Real`]: the mesh socket, and both ends of the proof check's connection. A dead node
 /// has a listener in place of one end.
 const DESCRIPTORS_EACH_SHIPPED: usize = 3;
 /// File descriptors reserved for everything other than the nodes.
@@ -68,15 +64,10 @@ pub(crate) struct Plan {
     pub(crate) beside: Runtime,
     /// The configuration of the API server and the hollow kubelets.
     pub(crate) server: Server,
-    /// The name of the threads that run the aggregators.
-    pub(crate) threads: &'static str,
     /// The number of threads that run the agents, for each core.
     pub(crate) threads_per_core: usize,
     /// Whether to record membership changes for [`Swarm::held`].
     pub(crate) noting: bool,
-    /// The speed of the members' clocks. Slower clocks let a machine run more members than its CPUs otherwise
-    /// could.
-    pub(crate) tempo: &'static Tempo,
 }
 
 /// A running cluster.
@@ -90,7 +81,6 @@ pub(crate) struct Swarm {
     apart: Apart,
     /// The number of agents that run in their own processes.
     outside: usize,
-    pace: Pace,
     noticed: mpsc::Receiver<Notification>,
     numbers: HashMap<MemberKey, usize>,
 }
@@ -130,8 +120,6 @@ pub(crate) struct Mesh {
     pub(crate) members: usize,
     /// The smallest number of peers that any member considers alive.
     pub(crate) alive_min: usize,
-    /// Links, each counted at both ends.
-    pub(crate) links: u64,
     /// Probes sent since the members' starts.
     pub(crate) probes: u64,
     /// Probes that were answered.
@@ -149,8 +137,6 @@ pub(crate) struct Sent {
     pub(crate) datagrams: u64,
     /// The number of UDP payload bytes sent.
     pub(crate) bytes: u64,
-    /// Handshakes begun by either side, failed ones included.
-    pub(crate) dials: u64,
 }
 
 impl Mesh {
@@ -162,7 +148,7 @@ impl Mesh {
 }
 
 impl Swarm {
-    /// Starts the API server side and three aggregators. Add the nodes with [`Self::add_nodes`].
+    /// Starts the API server side and three aggregators. Add the nodes with [`Self::add_in_waves`].
     ///
     /// # Errors
     /// If the number of nodes is out of range or exceeds the open file limit, or a component fails to start.
@@ -171,10 +157,8 @@ impl Swarm {
             nodes,
             beside,
             server,
-            threads,
             threads_per_core,
             noting,
-            tempo,
         } = plan;
         let least = usize::from(AGGREGATORS);
         if !(least..=NODES_MAX).contains(&nodes) {
@@ -188,7 +172,7 @@ impl Swarm {
         };
         let hosts = Loopback::new("swarm".parse()?, subscriber)?;
         let agents = (0..nodes).map(|index| (Role::Agent, node_name(index)));
-        let is_shipped = server.shipped.is_some();
+        let is_shipped = matches!(server, Server::Real { .. });
         let name = if is_shipped {
             node_name
         } else {
@@ -201,32 +185,29 @@ impl Swarm {
             .collect::<anyhow::Result<Vec<_>>>()?;
         let numbers = keys.iter().enumerate().map(|(index, key)| (*key, index));
         let numbers = numbers.collect();
-        let lanes = (0..processors() * threads_per_core).map(|_| Apart::as_agent(threads));
+        let lanes = (0..processors() * threads_per_core).map(|_| Apart::as_agent(MEMBERS));
         let builder = Builder {
             lanes: lanes.collect::<std::io::Result<_>>()?,
             hosts,
             shared: Shared {
                 names: Commons::of(keys),
-                round_trips: Arc::new(RoundTrips::default()),
                 check_places: Arc::new(Semaphore::new(spare_descriptors(nodes, is_shipped)?)),
-                tempo,
             },
         };
         let mut swarm = Self {
-            api: ApiSide::start(beside, nodes, server, tempo).await?,
+            api: ApiSide::start(beside, nodes, server).await?,
             tasks: Vec::new(),
-            apart: Apart::new(threads, processors())?,
+            apart: Apart::new(MEMBERS, processors())?,
             builder: Arc::new(builder),
             nodes: Vec::with_capacity(nodes),
             aggregators: Vec::new(),
             outside: 0,
-            pace: Pace::default(),
             noticed,
             numbers,
         };
-        if !is_shipped {
+        if let Some(config) = swarm.api.config() {
             for index in 0..least {
-                swarm.add_aggregator(index).await?;
+                swarm.add_aggregator(index, config.clone()).await?;
             }
         }
         Ok(swarm)
@@ -235,29 +216,6 @@ impl Swarm {
     /// Returns the cluster's ID and addresses.
     pub(crate) fn hosts(&self) -> &Loopback {
         &self.builder.hosts
-    }
-
-    /// Starts `count` more nodes, each with its kubelet and agent, as fast as this machine allows. Calls `begun`
-    /// with the number of nodes whose start has begun.
-    ///
-    /// # Errors
-    /// If one of them cannot be started.
-    pub(crate) async fn add_nodes(
-        &mut self,
-        count: usize,
-        begun: impl Fn(u64),
-    ) -> anyhow::Result<()> {
-        let first = self.nodes.len();
-        let starting = (first..first + count).map(|index| {
-            let (builder, api) = (self.builder.clone(), &self.api);
-            Node::start(builder, api, index)
-        });
-        let started = self
-            .pace
-            .each(self.builder.shared.tempo, starting, begun)
-            .await?;
-        self.nodes.extend(started);
-        Ok(())
     }
 
     /// Adds a node whose agent is to run in a process of its own, which the caller starts and ends.
@@ -275,12 +233,6 @@ impl Swarm {
         self.nodes.push(node);
         self.outside += 1;
         Ok(outside)
-    }
-
-    /// Returns the speed control of the members' clocks.
-    #[must_use]
-    pub(crate) fn tempo(&self) -> &'static Tempo {
-        self.builder.shared.tempo
     }
 
     /// Returns the number of nodes, including dead ones.
@@ -308,35 +260,7 @@ impl Swarm {
         self.each(indexes, Node::crash).await
     }
 
-    /// Boots these crashed nodes as fast as this machine allows. Calls `begun` with the number of nodes whose boot
-    /// has begun.
-    ///
-    /// # Errors
-    /// If a port cannot be bound again.
-    pub(crate) async fn boot(
-        &mut self,
-        indexes: &[usize],
-        begun: impl Fn(u64),
-    ) -> anyhow::Result<()> {
-        let Self { nodes, pace, .. } = self;
-        let booting = chosen(nodes, indexes).map(Node::boot);
-        pace.each(self.builder.shared.tempo, booting, begun).await?;
-        Ok(())
-    }
-
-    /// Replaces the agents of these nodes, as in a rollout: each leaves gracefully, and a new one starts.
-    ///
-    /// # Errors
-    /// If a port cannot be bound again.
-    pub(crate) async fn roll(&mut self, indexes: &[usize]) -> anyhow::Result<()> {
-        let Self { nodes, pace, .. } = self;
-        let restarting = chosen(nodes, indexes).map(Node::restart_agent);
-        pace.each(self.builder.shared.tempo, restarting, drop)
-            .await?;
-        Ok(())
-    }
-
-    /// Returns the changes of the Nodes' Ready status since the last call, oldest first.
+    /// Returns the changes of Ready conditions since the last call, oldest first.
     pub(crate) fn changes(&mut self) -> Vec<Change> {
         self.api.changes()
     }
@@ -379,11 +303,6 @@ impl Swarm {
         self.with_transport(index, Transport::wake_up);
     }
 
-    /// Returns the given percentiles of the round-trip time of the probes answered since the last call.
-    pub(crate) fn probe_times(&self, percents: &[u64]) -> Vec<Option<Duration>> {
-        self.builder.shared.round_trips.take(percents)
-    }
-
     /// Queries every running member and returns a summary of the mesh.
     pub(crate) async fn mesh(&self) -> Mesh {
         let agents = self.nodes.iter().filter_map(Node::member);
@@ -401,43 +320,11 @@ impl Swarm {
             mesh.sent.add(sent);
             let alive = usize::try_from(stats.members_alive).unwrap_or(usize::MAX);
             mesh.alive_min = mesh.alive_min.min(alive);
-            mesh.links += stats.links;
             mesh.probes += stats.probes;
             mesh.acks += stats.acks;
             mesh.misses += stats.misses;
         }
         mesh
-    }
-
-    /// Explains why the mesh has not converged: returns one line for each member that does not consider all running
-    /// members alive, up to `most` lines. Each line names the first missing peer.
-    pub(crate) async fn gaps(&self, most: usize) -> Vec<String> {
-        let agents = self.nodes.iter().enumerate();
-        let agents = agents.filter_map(|(index, node)| Some((node_name(index), node.member()?.0)));
-        let aggregators = self.aggregators.iter().enumerate();
-        let aggregators = aggregators.map(|(index, it)| (aggregator_name(index), &it.member));
-        let running: Vec<_> = agents.chain(aggregators).collect();
-        let gone = [MemberState::Down, MemberState::Left].map(|state| state.to_string());
-        let mut gaps = Vec::new();
-        for (name, member) in &running {
-            let view = member.view().await;
-            let states: HashMap<_, _> = view.iter().map(|it| (&it.name, &it.state)).collect();
-            let others = running.iter().filter(|(other, _)| other != name);
-            let missed = others.filter_map(|(other, _)| match states.get(other) {
-                Some(state) if !gone.contains(*state) => None,
-                Some(state) => Some(format!("{other} ({state})")),
-                None => Some(format!("{other} (unknown)")),
-            });
-            let missed: Vec<_> = missed.collect();
-            if let Some(first) = missed.first() {
-                let count = missed.len();
-                gaps.push(format!("{name} misses {count}, the first is {first}"));
-            }
-            if gaps.len() >= most {
-                break;
-            }
-        }
-        gaps
     }
 
     /// Queries every aggregator and returns a summary of the judges' state.
@@ -458,7 +345,7 @@ impl Swarm {
         judges
     }
 
-    /// Returns how long a new leader waits before it may mark nodes, by its own clock.
+    /// Returns how long a new leader waits before it may mark nodes.
     #[must_use]
     pub(crate) fn detection(&self) -> Duration {
         Profile::Default.detection()
@@ -495,10 +382,10 @@ impl Swarm {
         Ok(())
     }
 
-    async fn add_aggregator(&mut self, index: usize) -> anyhow::Result<()> {
+    async fn add_aggregator(&mut self, index: usize, api: kube::Config) -> anyhow::Result<()> {
         let place = place(aggregator_name(index), index)?;
         let (hosts, node) = (&self.builder.hosts, node_name(index).parse()?);
-        let spec = hosts.aggregator(place, node, self.api.config())?;
+        let spec = hosts.aggregator(place, node, api)?;
         let mut tasks = self.builder.tasks();
         let starting = async move {
             let aggregator = aggregator::assemble(spec, &mut tasks).await;
@@ -516,7 +403,6 @@ impl Sent {
     fn add(&mut self, stats: TransportStats) {
         self.datagrams += stats.udp_sent;
         self.bytes += stats.udp_sent_bytes;
-        self.dials += stats.dials;
     }
 }
 
@@ -531,7 +417,7 @@ impl Builder {
 }
 
 /// Returns how many file descriptors remain free with `nodes` nodes while one zone is down. Fails if that is less
-/// than one per node, or half of that with [`Server::shipped`].
+/// than one per node, or half of that with [`Server::Real`].
 fn spare_descriptors(nodes: usize, is_shipped: bool) -> anyhow::Result<usize> {
     raise_descriptor_limit();
     let limit = descriptor_limit();

@@ -14,9 +14,7 @@ use tokio::time::{sleep, timeout};
 use super::api::{ApiSide, Kind, Kubelet};
 use super::{Builder, host_of, node_name, place, zone_of};
 use swimlet_agent as agent;
-use swimlet_member::config::Seed;
-use swimlet_member::handle::Handle;
-use swimlet_member::start::{self, Tasks};
+use swimlet_member::{Handle, Seed, Tasks, leave_mesh};
 
 /// Binding is retried, because the previous agent's socket closes shortly after that agent stops.
 const BIND_TRIES: usize = 600;
@@ -59,23 +57,12 @@ impl Running {
             if stats.subjects > 0 && stats.links >= stats.subjects {
                 break;
             }
-            sleep(self.member.clock().takes(LINK_PAUSE)).await;
+            sleep(LINK_PAUSE).await;
         }
     }
 }
 
 impl Node {
-    /// Starts the node with its kubelet and agent.
-    pub(super) async fn start(
-        builder: Arc<Builder>,
-        api: &ApiSide,
-        index: usize,
-    ) -> anyhow::Result<Self> {
-        let mut node = Self::without_agent(builder, api, index).await?;
-        node.start_agent().await?;
-        Ok(node)
-    }
-
     /// Starts the node with only its kubelet.
     pub(super) async fn without_agent(
         builder: Arc<Builder>,
@@ -170,24 +157,11 @@ impl Node {
         }
     }
 
-    /// Boots after a crash, and waits for the agent's links.
-    pub(super) async fn boot(&mut self) -> anyhow::Result<()> {
-        self.power_on().await?;
-        self.wait_for_links().await;
-        Ok(())
-    }
-
     /// Boots after a crash.
     pub(super) async fn power_on(&mut self) -> anyhow::Result<()> {
         self.kubelet.boot().await?;
         self.stop_agent().await;
         self.launch_agent().await
-    }
-
-    /// Restarts the agent. The old one leaves gracefully.
-    pub(super) async fn restart_agent(&mut self) -> anyhow::Result<()> {
-        self.stop_agent().await;
-        self.start_agent().await
     }
 
     /// Stops the agent permanently. The kubelet stops with the API server side.
@@ -199,23 +173,11 @@ impl Node {
     async fn stop_agent(&mut self) {
         match std::mem::replace(&mut self.agent, Agent::Gone) {
             Agent::Runs(running) => {
-                start::leave(&running.member, running.transport).await;
+                leave_mesh(&running.member, running.transport).await;
                 running.tasks.end().await;
             }
             Agent::Dead(transport) => transport.shutdown().await,
             Agent::Gone => {}
-        }
-    }
-
-    async fn start_agent(&mut self) -> anyhow::Result<()> {
-        self.launch_agent().await?;
-        self.wait_for_links().await;
-        Ok(())
-    }
-
-    async fn wait_for_links(&self) {
-        if let Agent::Runs(running) = &self.agent {
-            running.wait_for_links().await;
         }
     }
 

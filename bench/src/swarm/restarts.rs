@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 use futures::TryStreamExt;
 use futures::stream::FuturesUnordered;
-use swimlet_telemetry::Clock;
+use tokio::time::sleep;
 
 use super::{Node, Swarm, chosen};
 
@@ -31,12 +31,11 @@ impl Swarm {
         time: Duration,
         start: impl AsyncFn(&mut Node) -> Result<()>,
     ) -> Result<()> {
-        let clock = Clock::among(self.tempo());
         let starting =
             chosen(&mut self.nodes, indexes)
                 .zip(0..)
                 .map(async |(node, turn): (_, u32)| {
-                    clock.sleep(time * turn / indexes.len() as u32).await;
+                    sleep(time * turn / indexes.len() as u32).await;
                     start(node).await
                 });
         FuturesUnordered::from_iter(starting).try_collect().await

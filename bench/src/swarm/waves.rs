@@ -1,4 +1,4 @@
-//! Paces the start of a cluster whose clocks cannot slow down on demand.
+//! Paces the start of a cluster.
 //!
 //! The mesh gossips about agents that join together in the same datagrams, which costs far less than joins one by
 //! one. But if a wave is too large for the machine, members miss probes, and the next wave waits for them.
@@ -10,7 +10,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use tokio::time::sleep;
 
 use super::{Mesh, Node, Swarm};
-use crate::governor::until_spare;
+use crate::machine::Ticks;
 
 /// Missed probes shrink the waves by at most this factor, because a wave of any size costs each member some datagrams.
 const SHRINK_MAX: usize = 4;
@@ -22,6 +22,8 @@ const ENROLMENTS_MAX: usize = 4;
 const LINKS_WITHIN: Duration = Duration::from_secs(10);
 /// The longest wait for free CPU after a wave, for each member that gossips about it.
 const PAUSE_EACH: Duration = Duration::from_millis(6);
+/// The machine counts as saturated if less than this fraction of the CPUs is free.
+const SPARE_MIN: f64 = 0.075;
 /// After a wave with missed probes, the mesh gets this many intervals to calm down.
 const CALM_TRIES: usize = 15;
 const CALM_INTERVAL: Duration = Duration::from_secs(2);
@@ -71,5 +73,17 @@ impl Swarm {
             .map(|(spec, node)| node.join(spec, LINKS_WITHIN));
         self.nodes.extend(try_join_all(starting).await?);
         Ok(())
+    }
+}
+
+/// Waits until the machine is not saturated for a fortieth of `limit`, but at most for `limit`.
+async fn until_spare(limit: Duration) {
+    let window = Duration::from_millis(100).max(limit / 40);
+    for _ in 0..limit.as_millis() / window.as_millis() {
+        let before = Ticks::now();
+        sleep(window).await;
+        if Ticks::now().spare_since(before) >= SPARE_MIN {
+            return;
+        }
     }
 }

@@ -12,7 +12,7 @@ use chitchat::{
     spawn_chitchat,
 };
 use clap::Parser;
-use swimlet_peer_host::{Cluster, Line, Lines, View, line};
+use swimlet_peer_host::{Cluster, Line, Lines, View};
 
 /// As Quickwit runs it; the library has no default of its own.
 const GOSSIP_INTERVAL: Duration = Duration::from_secs(1);
@@ -108,7 +108,7 @@ impl Socket for Switched {
     }
 }
 
-impl line::Socket for Own {
+impl swimlet_peer_host::Socket for Own {
     type Outgoing = (SocketAddr, ChitchatEnvelope);
     type Incoming = RecvOutcome;
 

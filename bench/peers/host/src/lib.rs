@@ -4,9 +4,9 @@
 //! numbered from 0, and times are milliseconds since the program started. The Go program beside this
 //! crate uses the same protocol.
 
-pub mod line;
-pub mod protocol;
-pub mod views;
+mod line;
+mod protocol;
+mod views;
 
 use std::io::BufRead;
 use std::sync::Arc;

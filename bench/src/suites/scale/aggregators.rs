@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
-use swimlet_demo::loopback::{AGGREGATORS, Loopback, NAMESPACE};
+use swimlet_demo::{AGGREGATORS, Loopback, NAMESPACE};
 use swimlet_rig::{ControlPlane, Host, Process, User, http_get, metric};
 use tokio::sync::watch;
 use tokio::task::JoinSet;

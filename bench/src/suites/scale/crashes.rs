@@ -1,4 +1,4 @@
-//! The phases in which nodes lose power, are marked, and return.
+//! The phases in which nodes lose power and return. Their replicas are marked first, and their Nodes 40 s after the loss.
 
 use std::time::Duration;
 
@@ -7,24 +7,28 @@ use swimlet_checker::MARKED_WITHIN;
 use tokio::time::sleep;
 
 use super::overload::STARTS_SPREAD;
+use super::run::Marks;
 use super::{HOSTS, SETTLED, Scale, Step};
 use crate::figures::{Figure, Unit, percentile};
-use crate::machine::{ProcessWatch, now};
+use crate::machine::{ProcessWatch, Watch, now};
 
 /// A zone stays down this long after its last mark, so that the peak covers the gossip that follows.
 const STAYS_DOWN: Duration = Duration::from_secs(5);
+/// For 99% of a zone's replicas.
 const MOST_OF_A_ZONE_WITHIN: Duration = Duration::from_secs(45);
+/// For the Nodes of a few crashes.
+const NODE_MARKED_WITHIN: Duration = Duration::from_secs(45);
 
 impl Scale<'_> {
     pub(super) async fn crashes(&mut self, step: Step) -> Result<()> {
         let several = 10.min(self.nodes / 10);
-        let (what, median_max, max) = match step {
-            Step::One => ("one node crashes".to_owned(), 6.5, 8.0),
-            Step::Ten => (format!("{several} nodes crash"), 7.0, 8.0),
-            _ => ("the leader's node crashes".to_owned(), 10.0, 10.0),
+        let (what, replica_max) = match step {
+            Step::One => ("one node crashes".to_owned(), 5.0),
+            Step::Ten => (format!("{several} nodes crash"), 7.0),
+            _ => ("the leader's node crashes".to_owned(), 10.0),
         };
-        let span = self.run.begin();
-        let mut times = Vec::new();
+        let watch = Watch::start();
+        let mut times = Marks::default();
         let mut slowest_recovery = 0.0_f64;
         for _ in 0..self.options.trials(step) {
             let victims = match step {
@@ -36,20 +40,15 @@ impl Scale<'_> {
             self.restore_power(&victims, &marked, Duration::ZERO)
                 .await?;
             let recovered = self.recover(SETTLED).await?;
-            times.extend(marked);
+            times.nodes.extend(marked.nodes);
+            times.replicas.extend(marked.replicas);
             slowest_recovery = slowest_recovery.max(recovered);
             if slowest_recovery.is_infinite() {
                 break;
             }
         }
-        let median = Figure::new(
-            "crash to mark, median",
-            Unit::Seconds,
-            percentile(&times, 50),
-        );
-        let mut figures = vec![self.timed_if_small(median, median_max)];
-        figures.extend(self.marks(&times, max));
-        self.end(&what, span, figures, slowest_recovery)
+        let figures = self.marks(&times, replica_max, NODE_MARKED_WITHIN.as_secs_f64());
+        self.end(&what, watch, figures, slowest_recovery)
     }
 
     pub(super) async fn lose_zone(&mut self) -> Result<()> {
@@ -60,13 +59,14 @@ impl Scale<'_> {
         let times = self.cut_power(what, &victims).await?;
         let leader_ms = leader.cpu_s("") * 1_000.0 / victims.len() as f64;
         sleep(STAYS_DOWN).await;
-        let late = times.iter().filter(|time| **time > 30.0).count();
         let [idle, peak] = self.traffic(&onset);
-        let mut figures = Vec::from(self.marks(&times, MARKED_WITHIN.as_secs_f64()));
-        let most = Figure::new("crash to mark, p99", Unit::Seconds, percentile(&times, 99));
+        let max = MARKED_WITHIN.as_secs_f64();
+        let mut figures = self.marks(&times, max, max);
+        let p99 = |name, times| Figure::new(name, Unit::Seconds, percentile(times, 99));
+        let most = p99("crash to the replica's mark, p99", &times.replicas);
         figures.extend([
             self.timed(most, MOST_OF_A_ZONE_WITHIN.as_secs_f64()),
-            Figure::count("dead nodes not marked within 30 s", late),
+            p99("crash to the Node's mark, p99", &times.nodes),
             Figure::new(
                 "the leader's CPU time per dead node",
                 Unit::CpuMillis,
@@ -87,16 +87,16 @@ impl Scale<'_> {
             self.recover(SETTLED).await
         };
         match returning.await {
-            Ok(recovered) => self.end(what, onset.span, figures, recovered),
+            Ok(recovered) => self.end(what, onset.watch, figures, recovered),
             Err(error) => {
-                self.record(what, onset.span, figures);
+                self.record(what, onset.watch, figures);
                 Err(error)
             }
         }
     }
 
-    /// Crashes these nodes, with any aggregator on them. Returns the seconds until each was marked.
-    async fn cut_power(&mut self, what: &str, victims: &[usize]) -> Result<Vec<f64>> {
+    /// Crashes these nodes, with any aggregator on them.
+    async fn cut_power(&mut self, what: &str, victims: &[usize]) -> Result<Marks> {
         for host in victims.iter().filter(|node| **node < HOSTS) {
             self.aggregators[*host].freeze()?;
         }
@@ -107,7 +107,7 @@ impl Scale<'_> {
     async fn restore_power(
         &mut self,
         victims: &[usize],
-        times: &[f64],
+        times: &Marks,
         spread: Duration,
     ) -> Result<()> {
         self.announce("the nodes boot");
@@ -116,7 +116,12 @@ impl Scale<'_> {
         }
         let outcome = self.run.swarm.power_on(victims, spread).await;
         self.run.note_booted(victims);
-        if times.iter().all(|time| time.is_finite()) {
+        if times
+            .nodes
+            .iter()
+            .chain(&times.replicas)
+            .all(|time| time.is_finite())
+        {
             // No mark was still under way, so any further one is false.
             self.run.back.clear();
         }
@@ -139,17 +144,26 @@ impl Scale<'_> {
         Ok(self.run.swarm.zone(zone).collect())
     }
 
-    fn marks(&self, times: &[f64], max: f64) -> [Figure; 3] {
-        let unmarked = times.iter().filter(|time| time.is_infinite()).count();
-        let slowest = Figure::new(
-            "crash to mark, maximum",
-            Unit::Seconds,
-            percentile(times, 100),
-        );
-        [
-            Figure::count("crashed nodes in all trials", times.len()),
-            self.timed(slowest.must(MARKED_WITHIN.as_secs_f64()), max),
-            Figure::count("dead nodes never marked", unmarked).must(0.0),
-        ]
+    /// The figures of both steps, with their limits in seconds.
+    fn marks(&self, times: &Marks, replica_max: f64, node_max: f64) -> Vec<Figure> {
+        let crashed = times.nodes.len();
+        let mut figures = vec![Figure::count("crashed nodes in all trials", crashed)];
+        for (what, times, max) in [
+            ("replica", &times.replicas, replica_max),
+            ("Node", &times.nodes, node_max),
+        ] {
+            let time = |name, percent| {
+                let name = format!("crash to the {what}'s mark, {name}");
+                Figure::new(name, Unit::Seconds, percentile(times, percent))
+            };
+            let slowest = time("maximum", 100).must(MARKED_WITHIN.as_secs_f64());
+            let unmarked = times.iter().filter(|time| time.is_infinite()).count();
+            figures.extend([
+                time("median", 50),
+                self.timed(slowest, max),
+                Figure::count(format!("dead {what}s never marked"), unmarked).must(0.0),
+            ]);
+        }
+        figures
     }
 }

@@ -8,8 +8,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use swimlet_process::thread_cpu_time;
 use swimlet_rig::{metric, output_of};
-use swimlet_telemetry::clock;
 
 use crate::machine::{cores, descendants, now};
 
@@ -27,7 +27,7 @@ pub(super) fn occupy_cores(time: Duration) -> Result<f64> {
     let spin = || {
         let began = now();
         while began.elapsed() < time {}
-        clock::busy().as_secs_f64()
+        thread_cpu_time().as_secs_f64()
     };
     let occupy = || {
         // On Linux, it applies to the calling thread and to those that it starts.

@@ -10,8 +10,8 @@ use super::faults::{UdpLoss, occupy_cores};
 use super::health::IDLE_TRAFFIC_MAX;
 use super::{HEALTHY_WITHIN, SETTLED, Scale};
 use crate::figures::{Figure, Unit};
+use crate::machine::Watch;
 use crate::machine::now;
-use crate::suites::swarm::Span;
 
 const STALL: Duration = Duration::from_secs(10);
 /// Busy loops that leave the cluster a larger share of the CPU time have not stalled it.
@@ -25,7 +25,7 @@ const CALM_WITHIN: Duration = Duration::from_secs(30);
 
 /// The state of the cluster just before a fault.
 pub(super) struct Onset {
-    pub(super) span: Span,
+    pub(super) watch: Watch,
     pub(super) at: Instant,
     pub(super) leader: usize,
     idle_traffic: f64,
@@ -97,7 +97,7 @@ impl Scale<'_> {
         Ok(Onset {
             idle_traffic: self.settle().await?,
             leader: self.leader().await?,
-            span: self.run.begin(),
+            watch: Watch::start(),
             at: now(),
         })
     }
@@ -166,6 +166,6 @@ impl Scale<'_> {
         } else {
             seconds
         };
-        self.end(what, onset.span, figures, recovered)
+        self.end(what, onset.watch, figures, recovered)
     }
 }

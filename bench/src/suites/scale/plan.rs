@@ -118,10 +118,11 @@ impl Batch {
         let time = |&step: &Step| {
             let trial = match step {
                 Step::Idle => options.rest(),
-                Step::One | Step::Ten => Duration::from_secs(45),
-                Step::Leader | Step::Stall => Duration::from_secs(60),
-                Step::UdpLoss | Step::Leases => Duration::from_secs(75),
-                Step::Zone | Step::Restart => Duration::from_secs(120),
+                Step::Stall => Duration::from_secs(60),
+                Step::One | Step::Ten | Step::UdpLoss | Step::Leases => Duration::from_secs(75),
+                Step::Leader => Duration::from_secs(95),
+                Step::Restart => Duration::from_secs(120),
+                Step::Zone => Duration::from_secs(150),
                 Step::Aggregators => Duration::from_secs(180),
             };
             trial * u32::from(options.trials(step))

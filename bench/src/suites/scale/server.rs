@@ -3,6 +3,9 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use futures::StreamExt;
+use k8s_openapi::api::coordination::v1::Lease;
+use kube::api::{Api, WatchParams};
 use serde_json::{Value, json};
 use swimlet_rig::{ControlPlane, Options, eventually, repository};
 use temp_dir::TempDir;
@@ -176,6 +179,16 @@ fn requests(metrics: &str) -> [f64; KINDS.len()] {
         }
     }
     counts
+}
+
+/// Watches the Leases for ever, as a controller manager does.
+pub(super) async fn follow(leases: Api<Lease>) {
+    loop {
+        if let Ok(renewals) = leases.watch(&WatchParams::default(), "0").await {
+            renewals.for_each(|_| std::future::ready(())).await;
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
 }
 
 #[cfg(test)]

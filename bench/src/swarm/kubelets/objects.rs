@@ -1,4 +1,4 @@
-//! Nodes, Leases and agent pods of a realistic size.
+//! Nodes, Leases, ReplicaSets and pods of a realistic size.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -77,11 +77,40 @@ pub(super) fn lease(node: &Value, duration: Duration) -> Value {
     })
 }
 
-/// The pod of `daemon_set` on `node`. It has the node's name, as `AgentPods` expects.
-pub(super) fn pod(daemon_set: &Value, node: &str) -> Value {
-    let mut pod = daemon_set["spec"]["template"].clone();
+/// A ReplicaSet like that of a Deployment. Its container has the name that [`pod_status`] reports.
+pub(super) fn replica_set(name: &str, replicas: usize) -> Value {
+    let labels = json!({"app.kubernetes.io/name": name, "pod-template-hash": "7d9f8c6b54"});
+    let variable = |index| json!({"name": format!("SETTING_{index}"), "value": "https://service.example:8443"});
+    let probe = json!({"httpGet": {"path": "/healthz", "port": 8080}});
+    let container = json!({
+        "name": "swimlet", "image": "registry.example/platform/service-0:v1.2.3",
+        "ports": [{"name": "http", "containerPort": 8080}],
+        "env": Value::from_iter((0..10).map(variable)),
+        "resources": {"requests": {"cpu": "250m", "memory": "256Mi"}, "limits": {"memory": "256Mi"}},
+        "livenessProbe": probe, "readinessProbe": probe,
+    });
+    json!({
+        "metadata": {"name": name, "labels": labels},
+        "spec": {
+            "replicas": replicas,
+            "selector": {"matchLabels": labels},
+            "template": {"metadata": {"labels": labels}, "spec": {"containers": [container]}},
+        },
+    })
+}
+
+pub(super) fn replica_set_status(replicas: usize) -> Value {
+    json!({
+        "observedGeneration": 1, "replicas": replicas, "fullyLabeledReplicas": replicas,
+        "readyReplicas": replicas, "availableReplicas": replicas,
+    })
+}
+
+/// The pod of a DaemonSet or a ReplicaSet on `node`. It has the node's name, as `AgentPods` expects.
+pub(super) fn pod(workload: &Value, node: &str) -> Value {
+    let mut pod = workload["spec"]["template"].clone();
     pod["metadata"]["name"] = node.into();
-    pod["metadata"]["ownerReferences"] = json!([reference(daemon_set)]);
+    pod["metadata"]["ownerReferences"] = json!([reference(workload)]);
     pod["metadata"]["ownerReferences"][0]["controller"] = true.into();
     pod["spec"]["nodeName"] = node.into();
     pod
