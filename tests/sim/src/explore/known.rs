@@ -1,7 +1,9 @@
 //! The findings of exploration that the manual states as limits.
 
+use swimlet_scenario::{Fault, Span};
+
 use crate::invariants::Name;
-use crate::scenario::{Feature, Outcome, ScenarioFile, run_file};
+use crate::scenario::{Feature, Outcome, ScenarioFile, Setting, run_file};
 
 struct Limit {
     /// What happens, and the page that states it.
@@ -11,18 +13,43 @@ struct Limit {
     remove_cause: fn(&mut ScenarioFile),
 }
 
-const LIMITS: &[Limit] = &[Limit {
-    text: "after a hung image pull, a new leader marks a failed kubelet early \
-           (docs/concepts/safety.md#when-an-assumption-fails)",
-    violates: Name::NotHasty,
-    remove_cause: |file| {
-        for setting in &mut file.settings {
-            if let Feature::FailingPull { hangs } = &mut setting.what {
-                *hangs = false;
+const LIMITS: &[Limit] = &[
+    Limit {
+        text: "after a hung image pull, a new leader marks a failed kubelet early \
+               (docs/concepts/safety.md#when-an-assumption-fails)",
+        violates: Name::NotHasty,
+        remove_cause: |file| {
+            for setting in &mut file.settings {
+                if let Feature::FailingPull { hangs } = &mut setting.what {
+                    *hangs = false;
+                }
             }
-        }
+        },
     },
-}];
+    Limit {
+        text: "in an external mode that is not declared, a node without an agent is marked after 15 minutes \
+               (docs/operate/relaxed.md#leave-detection-to-swimlet)",
+        violates: Name::NotLater,
+        remove_cause: |file| {
+            let mut faults = file.scenario.faults.iter();
+            let stops = faults.any(|event| matches!(event.what, Fault::Stop { .. }));
+            if stops && file.scenario.topology.in_tree_grace == Span::ZERO {
+                file.settings.push(Setting::new(Feature::DeclaredExternal));
+            }
+        },
+    },
+    Limit {
+        text: "bursts from a stalling host stall a leader under a CPU limit, and each stall restarts detection \
+               (docs/scale.md#overload)",
+        violates: Name::NotLater,
+        remove_cause: |file| {
+            let mut faults = file.scenario.faults.iter();
+            if faults.any(|event| matches!(event.what, Fault::Sick { .. })) {
+                (file.settings).retain(|it| !matches!(it.what, Feature::AggregatorCpu { .. }));
+            }
+        },
+    },
+];
 
 /// Returns the stated limit that explains `outcome`, the result of running `file` with `seed`.
 ///

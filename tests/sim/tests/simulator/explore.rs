@@ -1,6 +1,7 @@
 use swimlet_scenario::Fault;
 use swimlet_sim::{
-    Name, Scenario, ScenarioFile, generate, known_limit, parse_scenario, run_file, shrink,
+    Name, Scenario, ScenarioFile, generate, generate_file, known_limit, parse_scenario, run_file,
+    shrink,
 };
 
 #[test]
@@ -79,4 +80,16 @@ fn a_violation_is_a_known_limit_only_if_it_needs_the_limits_cause() {
     // The list leaves this cause out, because exploration never draws it.
     let throttled = r#"{ nodes = [4], what = "throttled" }"#;
     assert_eq!(classify(&format!("{hung_pull}, {throttled}")), Some(false));
+}
+
+/// If a seed no longer violates the invariant, remove its limit from the list and the manual.
+#[test]
+fn each_limit_on_late_marks_explains_only_its_own_schedule() {
+    for (seed, page) in [(311_061, "relaxed.md"), (311_187, "scale.md")] {
+        let file = generate_file(seed);
+        let (outcome, _) = run_file(&file, seed, |_| {}).unwrap();
+        assert_eq!(outcome.first_violation(), Some(Name::NotLater));
+        let limit = known_limit(&file, seed, &outcome);
+        assert!(limit.is_some_and(|text| text.contains(page)), "{limit:?}");
+    }
 }
