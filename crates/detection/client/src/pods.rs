@@ -47,8 +47,8 @@ const REVERTS_AWAITED_MAX: u8 = 3;
 const BACKLOG_WAIT: Duration = Duration::from_secs(30);
 /// How long the judge's orders about replicas count after its latest tick. Only a stalled judge lets that expire.
 const ORDERS_VALID_FOR: Duration = Duration::from_secs(3);
-/// How long a pod that is Ready again under swimlet's Unknown stays so. Its kubelet ran, and a running one
-/// reverts the Node within two status loops.
+/// How long a pod that is Ready again after swimlet's mark stays so. Its kubelet ran, and a running one
+/// reverts the Node or shows its life within two status loops.
 const REVERTED_WITHIN: Duration = Duration::from_secs(22);
 /// How often a marked Node's pods are listed. With [`REVERTED_WITHIN`], it is less than Kubernetes' 40 s.
 const RECHECK_EVERY: Duration = Duration::from_secs(10);
@@ -387,11 +387,23 @@ impl PodMarks {
         }
     }
 
-    /// Forgets the earlier marks of replicas that are Ready again.
-    pub fn forget_marks(&mut self, node: &NodeRef, is_ready: impl Fn(&MarkedPod) -> bool) {
-        if let Some(known) = self.nodes.get_mut(&node.uid) {
-            known.marked.retain(|pod| !is_ready(pod));
+    /// Forgets the earlier marks of replicas that are Ready again. Returns whether a pass for replicas must
+    /// then wait: their kubelet ran, and the judge has not seen the host return.
+    pub fn forget_marks(
+        &mut self,
+        now: Moment,
+        outage: &Outage,
+        is_ready: impl Fn(&MarkedPod) -> bool,
+    ) -> bool {
+        let Some(known) = self.nodes.get_mut(&outage.node.uid) else {
+            return false;
+        };
+        let forgotten = known.marked.extract_if(.., |pod| is_ready(pod)).count();
+        let are_reverted = forgotten > 0 && outage.is_pods_only();
+        if let Some(state) = self.state_mut(outage).filter(|_| are_reverted) {
+            state.revert_awaited_until = Some(now + REVERTED_WITHIN);
         }
+        are_reverted
     }
 
     /// Ends a pass of [`Self::due`]. Returns the back-off before the next one, if one is needed.

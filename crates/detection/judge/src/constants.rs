@@ -23,7 +23,7 @@ pub const IN_TREE_REASON: &str = "NodeStatusUnknown";
 /// A Lease may be 10 s old when its node fails, so [`IN_TREE_GRACE`] never ends sooner than this.
 pub const DEFAULT_NODE_MARK_DELAY: Duration = Duration::from_secs(40);
 /// How long the pods of a marked Node are left alone after its host has returned, whatever its kubelet
-/// does. A running kubelet reverts the mark within about 10 s.
+/// does, and after another writer's mark. A running kubelet reverts the mark within about 10 s.
 pub const SPARED_FOR: Duration = Duration::from_secs(30);
 /// How long an agent's answer must stand before its replicas are restored. A new process is heard a round
 /// trip before it is known to be new.

@@ -34,6 +34,10 @@ impl Pod {
     pub(crate) const fn is_replica(self) -> bool {
         self.index < REPLICAS
     }
+
+    pub(crate) fn name(self) -> String {
+        self.index.to_string()
+    }
 }
 
 impl ApiServer {

@@ -227,6 +227,9 @@ impl Pass {
             Step::List => {
                 let is_covered = |pod: &Pod| pod.is_replica() || !self.outage.is_pods_only();
                 self.listed = api.ready_pods(self.node).filter(is_covered).collect();
+                let is_listed =
+                    |marked: &MarkedPod| self.listed.iter().any(|pod| pod.name() == marked.name);
+                marks.forget_marks(now.moment, &self.outage, is_listed);
                 marks.found_ready_pods(now.moment, &self.outage, self.listed.len());
                 match self.listed.len() {
                     0 => Step::End(PassEnd::Done(0)),
@@ -260,6 +263,7 @@ impl Pass {
                     if let Some(version) = api.mark_pod(env.now(), self.node, pod) {
                         let version = version.to_string();
                         let pod = MarkedPod {
+                            name: pod.name(),
                             version,
                             ..MarkedPod::default()
                         };

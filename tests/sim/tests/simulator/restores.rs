@@ -132,3 +132,53 @@ fn a_zone_that_returns_gets_its_replicas_back_and_loses_them_in_a_crash() {
         );
     }
 }
+
+/// The writes to a node's first replica.
+fn writes(text: &str, node: u32, seed: u64) -> Vec<PodWrite> {
+    let world = run(text, seed);
+    let changes = changes(&world, NodeId(node)).filter(|(_, change)| change.pod == 0);
+    changes.map(|(_, change)| change.write).collect()
+}
+
+/// The new node's answer restarts the case. With this seed, the next decision comes just after the boot.
+#[test]
+fn a_second_decision_does_not_undo_the_revert_of_a_kubelet_that_has_just_booted() {
+    let text = r#"
+        name = "a"
+        shows = "b"
+        lasts = "90s"
+        topology = { nodes = 8, zones = 1, lease = "0s", in_tree_grace = "10m" }
+        fault = [
+          { at = "32s", for = "18s", what.api_slow = { by = "2.5s" } },
+          { at = "68.995s", for = "5.956s", what.crash = { target = { nodes = [5] } } },
+          { at = "72s", what.join = { count = 1, address_of = 5 } },
+        ]
+        [network]
+        loss = "1%"
+        reorder = "2%"
+        between = { min = "5ms", max = "25ms", tail = "250ms", straggle = "1%" }
+        api = { min = "5ms", max = "25ms", tail = "250ms", straggle = "1%" }"#;
+    assert_eq!(writes(text, 5, 312_363), [PodWrite::Mark, PodWrite::Revert]);
+}
+
+/// Kubernetes marks the live node because its Lease is too slow. The node then loses its peers for 5 s.
+#[test]
+fn witnesses_do_not_undo_a_revert_under_the_fresh_mark_of_kubernetes() {
+    let text = r#"
+        name = "a"
+        shows = "b"
+        lasts = "45s"
+        fault = [
+          { at = "29s", for = "5s", what.partition = { target.leader_with = "35%", ports = ["mesh", "kubelet"] } },
+        ]
+        [topology]
+        nodes = 3
+        zones = 1
+        aggregators = 1
+        lease = "8m"
+        in_tree_grace = "50s"
+        kubelets_echo = false
+        api_servers = 3"#;
+    let expected = [PodWrite::InTreeMark, PodWrite::Revert];
+    assert_eq!(writes(text, 2, 312_328), expected);
+}

@@ -248,8 +248,26 @@ fn a_replica_that_is_ready_again_no_longer_counts_as_marked() {
     marks.pod_marked(&pass, Some(MarkedPod::default()));
     marks.ended(at(0), &pass, PassEnd::Done(1));
     for (is_ready, left) in [(false, 1), (true, 0)] {
-        marks.forget_marks(&node(), |_| is_ready);
+        marks.forget_marks(at(0), &pass, |_| is_ready);
         assert_eq!(marks.marked_replicas(&node()).len(), left);
+    }
+}
+
+#[test]
+fn a_reverted_replica_waits_22_s_unless_the_judge_had_seen_its_host_return() {
+    for (order, waits) in [(PodOrder::Wait, true), (PodOrder::Leave, false)] {
+        let mut marks = with_decision();
+        let pass = only_pass(&mut marks, now(0));
+        marks.pod_marked(&pass, Some(MarkedPod::default()));
+        marks.ended(at(0), &pass, PassEnd::Done(1));
+        marks.set_order(at(1), &node(), order);
+        marks.set_order(at(2), &node(), PodOrder::Mark);
+        marks.pods_only(at(2), &decision(), false);
+        let pass = only_pass(&mut marks, now(2));
+        assert_eq!(marks.forget_marks(at(2), &pass, |_| true), waits);
+        marks.set_open_cases(at(23), BTreeSet::new());
+        assert_eq!(marks.may_mark(now(23), &pass), !waits);
+        assert!(marks.may_mark(now(24), &pass));
     }
 }
 

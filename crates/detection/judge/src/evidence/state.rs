@@ -56,6 +56,8 @@ pub(crate) struct Node {
     pub(crate) requests: EchoTrack,
     pub(crate) node_requests: NodeEchoTrack,
     pub(crate) objections: Objections,
+    /// When the watch last showed that another writer had just set the Node to Unknown.
+    pub(crate) marked_by_another_at: Option<Moment>,
     first_seen_at: Moment,
     /// When the Node first showed the shutdown that it still announces, or did until it was marked.
     shutdown_announced_at: Option<Moment>,
@@ -120,6 +122,7 @@ impl Node {
             requests: EchoTrack::default(),
             node_requests: NodeEchoTrack::default(),
             objections: Objections::default(),
+            marked_by_another_at: None,
             first_seen_at: now,
             shutdown_announced_at: None,
             proven_off_at: None,

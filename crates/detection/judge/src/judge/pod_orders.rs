@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | not Unknown | marked while a decision holds; its replicas are restored once the host is back |
 //! | Unknown by swimlet | marked, unless the node has returned and its kubelet may be about to revert the mark |
-//! | Unknown by another writer | marked while the leader finds the host silent |
+//! | Unknown by another writer | marked while the leader finds the host silent, once its kubelet has had a chance to object |
 //!
 //! Each evaluation derives the order from the node's state, so it depends on no event. Followers derive it
 //! too, so that a new leader spares the same pods.
@@ -19,6 +19,7 @@ use crate::facts::Facts;
 use crate::interface::output::{Output, PodOrder};
 use crate::interface::verdict::Verdict;
 use crate::rules::Ruling;
+use crate::time::Happened;
 
 impl Judge {
     /// Sends the node's order if it has changed.
@@ -27,16 +28,19 @@ impl Judge {
         let has_failed = if node.has_own_unknown() {
             !self.may_revert(node, facts)
         } else if node.is_unknown() {
-            self.confirms_silent_host(node, facts, ruling)
+            // Unless a decision came first, the revert is the kubelet's only chance to object.
+            let may_object = node.pod_order != PodOrder::Mark
+                && node.marked_by_another_at.is_younger(self.now, SPARED_FOR);
+            !may_object && self.confirms_silent_host(node, facts, ruling)
         } else {
             node.marks.pending().is_some() || node.marks.is_marking_pods()
         };
         self.review_restore(slot);
         let node = &mut self.world.nodes[slot];
-        let order = if has_failed {
-            PodOrder::Mark
-        } else {
-            node.restore.order(self.now)
+        let order = match node.restore.order(self.now) {
+            _ if has_failed => PodOrder::Mark,
+            PodOrder::Restore if !self.config.restores_pods => PodOrder::Leave,
+            order => order,
         };
         let output = || Output::Pods {
             node: node.seen.node.clone(),

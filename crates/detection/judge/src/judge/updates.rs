@@ -74,6 +74,7 @@ impl Judge {
             ReadyChange::Heartbeat => self.on_status_report(slot),
             ReadyChange::MarkedBySwimlet => node.track_mark(self.now),
             ReadyChange::MarkedByOther => {
+                node.marked_by_another_at = Some(self.now);
                 self.withdraw(slot, Rule::Overtaken, None);
                 self.world.nodes[slot].marks.forget();
             }
@@ -274,7 +275,7 @@ impl Judge {
             self.stats.episodes += 1;
         } else if let Some(WriteState::RetryAt(_)) = state {
             self.restart_verification(slot);
-        } else if outcome == WriteOutcome::PodsOnly && self.config.restores_pods {
+        } else if outcome == WriteOutcome::PodsOnly {
             self.world.nodes[slot].restore.record_mark();
         }
     }

@@ -288,12 +288,17 @@ impl FakeCluster {
 
     /// Nine nodes in three zones, with this [`Config::mode_without_requests`].
     pub(super) fn without_requests_in(mode: Option<Mode>) -> Self {
+        Self::configured(|config| config.mode_without_requests = mode)
+    }
+
+    /// Nine nodes in three zones, without a delay.
+    pub(super) fn configured(change: impl FnOnce(&mut Config)) -> Self {
         let mut cluster = Self::empty(Profile::Default);
-        let config = Config {
+        let mut config = Config {
             node_mark_delay: Duration::ZERO,
-            mode_without_requests: mode,
             ..Config::new(key(Role::Aggregator, "agg-0"))
         };
+        change(&mut config);
         cluster.judge = Judge::new(cluster.now, config);
         for index in 0..9 {
             cluster.add(&format!("n{index}"), ["a", "b", "c"][index % 3]);

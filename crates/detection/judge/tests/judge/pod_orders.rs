@@ -93,6 +93,18 @@ fn replicas_are_restored_within_a_second_of_their_host() {
 }
 
 #[test]
+fn with_restores_off_the_pods_of_a_host_that_is_back_are_left_to_its_kubelet() {
+    let mut cluster = FakeCluster::configured(|config| config.restores_pods = false);
+    cluster.set_policy("n3", Some(delayed(Mode::Enforce)));
+    cluster.kill("n3");
+    cluster.run(secs(10));
+    cluster.host("n3").power = true;
+    cluster.run(secs(2));
+    let orders = Vec::from_iter(cluster.orders.iter().map(|it| it.2));
+    assert_eq!(orders, [Mark, Wait, Leave]);
+}
+
+#[test]
 fn an_old_packet_restores_nothing() {
     let mut cluster = after_a_crash(Mode::Enforce);
     let (node, age) = (key(Role::Agent, "n3"), millis(0));
@@ -196,6 +208,22 @@ fn the_pods_under_another_writers_unknown_are_marked_only_while_the_host_is_sile
     cluster.run_until(secs(2), |cluster| cluster.order("n3") == Leave);
 }
 
+/// A live kubelet may revert its pods before its Node.
+#[test]
+fn they_are_spared_for_30_s_after_that_unknown_unless_a_decision_came_first() {
+    let mut cluster = healthy();
+    marked_by_another(&mut cluster, "n3", "NodeStatusUnknown");
+    cluster.kill("n3");
+    cluster.run(secs(29));
+    assert!(cluster.orders.is_empty());
+    cluster.run_until(secs(3), |cluster| cluster.order("n3") == Mark);
+
+    let mut cluster = after_a_crash(Mode::Enforce);
+    marked_by_another(&mut cluster, "n3", "NodeStatusUnknown");
+    cluster.run(secs(10));
+    assert!(cluster.order("n3") == Mark && !has_had(&cluster, Leave));
+}
+
 /// A partitioned leader must not mark the pods on the other side.
 #[test]
 fn a_circuit_breaker_spares_them_unless_kubernetes_saw_the_heartbeats_stop() {
@@ -203,7 +231,7 @@ fn a_circuit_breaker_spares_them_unless_kubernetes_saw_the_heartbeats_stop() {
     marked_by_another(&mut cluster, "n3", "SetByAnotherTool");
     marked_by_another(&mut cluster, "n6", "NodeStatusUnknown");
     cluster.update_hosts([0, 3, 6, 9], |host| host.power = false);
-    cluster.run(secs(20));
+    cluster.run(secs(32));
     assert!(cluster.brakes().graded);
     assert_eq!((cluster.order("n3"), cluster.order("n6")), (Leave, Mark));
 }

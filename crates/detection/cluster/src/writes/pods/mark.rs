@@ -155,9 +155,10 @@ impl<'a> Pass<'a> {
             (pods.iter())
                 .any(|pod| (pod.metadata.namespace.as_ref(), pod.metadata.name.as_ref()) == name)
         };
-        marks.lock().forget_marks(&self.outage.node, is_listed);
+        let mut are_reverted =
+            marks.update(|marks, now| marks.forget_marks(now, self.outage, is_listed));
         pods.retain(|pod| !self.waits(pod));
-        let are_reverted =
+        are_reverted |=
             marks.update(|marks, now| marks.found_ready_pods(now, self.outage, pods.len()));
         if pods.is_empty() {
             return Ok(PassEnd::Done(0));
