@@ -24,7 +24,6 @@ use std::path::Path;
 use std::process::ExitCode;
 
 /// Runs the command line.
-#[must_use]
 pub fn main() -> ExitCode {
     // The suite `agent` runs the product in a process of its own, from this very build.
     let name = std::env::args_os().next();

@@ -11,7 +11,7 @@ pub(crate) fn of(findings: &Findings) -> String {
     let mut text = String::new();
     for phase in &findings.phases {
         let mut table = Table::new();
-        table.load_preset(presets::NOTHING);
+        table.load_style(presets::NOTHING);
         table.add_rows(phase.figures.iter().map(|figure| {
             [
                 Cell::new(format!(" {}", figure.name)),

@@ -29,7 +29,7 @@ pub(crate) fn with_full_map<T>(sockets: &[[SocketAddrV4; 2]], work: impl FnOnce(
         // Each pair of entries belongs to a Service of its own.
         let mut entry = [0; 56];
         entry[38..40].copy_from_slice(&((index / 2) as u16).to_ne_bytes());
-        connections.insert(key, entry, 0).unwrap();
+        connections.insert(&key, &entry, 0).unwrap();
     }
     let kernel_ticks = || {
         procfs::process::Process::myself()

@@ -40,7 +40,6 @@ impl Run {
 
     /// Prints the summary and stores the report. Returns a failure if that is impossible or a limit
     /// is exceeded, and says why on standard error.
-    #[must_use]
     pub fn finish(self, limits: &[Limit]) -> ExitCode {
         let exceeded = limits.iter().filter(|it| !it.holds()).map(Limit::to_string);
         let unpublished = self.publish().err().map(|error| error.to_string());

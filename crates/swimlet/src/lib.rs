@@ -16,7 +16,6 @@ use commands::Failure;
 const EXIT_USAGE: u8 = 64;
 
 /// Runs what the command line asks for.
-#[must_use]
 pub fn main() -> ExitCode {
     match commands::run(std::env::args_os()) {
         Ok(code) => code,

@@ -61,10 +61,6 @@ impl GoProgram<'_> {
         Ok(binary)
     }
 
-    #[expect(
-        clippy::print_stderr,
-        reason = "minutes of silence in a test look like a hang"
-    )]
     fn build(&self, folder: &Path, binary: &Path, link_flags: &str) -> Result<()> {
         let Self { name, takes, .. } = self;
         eprintln!("building {name} into {} ({takes})", binary.display());
@@ -83,7 +79,7 @@ impl GoProgram<'_> {
             .status()
             .map_err(|error| match error.kind() {
                 ErrorKind::NotFound => anyhow!(
-                    "{name} is built with Go, and `go` is missing: install Go 1.26 or newer \
+                    "{name} is built with Go, and `go` is missing: install Go 1.27 or newer \
                      (https://go.dev/dl)"
                 ),
                 _ => anyhow!("cannot run go: {error}"),

@@ -141,7 +141,6 @@ impl Node {
 
     /// The kubelet's process, as last started.
     #[must_use]
-    #[expect(clippy::expect_used, reason = "`start` makes no node without one")]
     pub fn kubelet(&self) -> Process {
         let kubelet = self.service(Component::Kubelet.name());
         kubelet.expect("a node has a kubelet")

@@ -134,10 +134,6 @@ impl Workdir {
 
     /// Removes the namespaces and, unless a failed test wants its logs, the
     /// folder. Done once; dropping does it if nobody has.
-    #[expect(
-        clippy::print_stderr,
-        reason = "a failed test must say where its logs are"
-    )]
     pub(crate) fn clean(&self) {
         if self.cleaned.swap(true, Ordering::Relaxed) {
             return;

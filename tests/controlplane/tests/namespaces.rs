@@ -1,8 +1,4 @@
 //! Tests that the test cluster leaves the machine as it was. Needs root and the packages that `tests/setup` installs.
-#![expect(
-    clippy::unwrap_used,
-    reason = "the helpers of a test fail as the test does, by panicking"
-)]
 
 use std::path::Path;
 use std::process::Command;

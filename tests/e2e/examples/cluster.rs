@@ -1,11 +1,5 @@
 //! The test cluster from the command line, for `tests/run`, `.ci/run` and `just playground`.
 
-#![expect(
-    clippy::print_stdout,
-    clippy::print_stderr,
-    reason = "it is a command-line tool"
-)]
-
 use std::io::BufRead;
 use std::process::ExitCode;
 

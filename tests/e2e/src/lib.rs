@@ -1,12 +1,6 @@
 //! swimlet on a real cluster, installed as the README says, for the end-to-end tests, the
 //! benchmarks and the playground.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::panic,
-    reason = "these are test fixtures: one that cannot go on fails the test"
-)]
-
 pub mod chaos;
 pub mod connections;
 pub mod control_plane_loss;

@@ -1,7 +1,5 @@
 //! The manual's upgrade from a released commit to the working tree, on a real cluster.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
-
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::time::Duration;

@@ -557,10 +557,6 @@ fn created<T>(result: Result<T, kube::Error>) -> Result<(), kube::Error> {
     }
 }
 
-#[expect(
-    clippy::expect_used,
-    reason = "the literals of this module name only fields that the types have"
-)]
 fn from_json<T: serde::de::DeserializeOwned>(object: serde_json::Value) -> T {
     serde_json::from_value(object).expect("a literal of this module fits its type")
 }

@@ -3,7 +3,6 @@
 //! A watch has no queue, only the last version that it sent. If a slow client falls behind the history,
 //! it gets 410 and must list again, as with a real server.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -62,7 +61,7 @@ pub(crate) fn begin(
     };
     let lines = stream::unfold(watch, |mut watch| async move {
         let chunk = watch.next_chunk().await?;
-        Some((Ok::<_, Infallible>(chunk), watch))
+        Some((Ok::<_, !>(chunk), watch))
     });
     let mut response = Response::new(Body::from_stream(lines));
     response.headers_mut().insert(

@@ -1,7 +1,5 @@
 //! Fuzzes HTTP requests to `/v1`.
 
-use std::convert::Infallible;
-
 use axum::body::Body;
 use http::{Request, Response, StatusCode};
 use k8s_openapi::api::authorization::v1::SubjectAccessReview;
@@ -30,7 +28,7 @@ pub fn callers(bytes: &[u8]) {
         .is_ok_and(|review| review.status.is_some_and(|status| status.allowed));
     let answer = runtime.block_on(async {
         let door = swimlet_aggregator::authentication_only(api_server(whose, may));
-        let answer: Result<_, Infallible> = door.oneshot(request).await;
+        let answer: Result<_, !> = door.oneshot(request).await;
         answer
     });
     let Ok(answer) = answer;
@@ -42,7 +40,7 @@ fn api_server(whose: Vec<u8>, may: Vec<u8>) -> Client {
     let answer = move |request: Request<kube::client::Body>| {
         let is_first = request.uri().path().ends_with("/tokenreviews");
         let body = if is_first { whose.clone() } else { may.clone() };
-        async move { Ok::<_, Infallible>(Response::new(kube::client::Body::from(body))) }
+        async move { Ok::<_, !>(Response::new(kube::client::Body::from(body))) }
     };
     Client::new(service_fn(answer), "default")
 }

@@ -1,7 +1,5 @@
 //! Every test target belongs to one tier, so that none is skipped without anyone noticing.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
-
 use std::fs;
 use std::path::{Path, PathBuf};
 

@@ -1,7 +1,5 @@
 //! Keeps the generated parts of documentation pages current.
 
-#![expect(clippy::unwrap_used, reason = "only tests call it")]
-
 use std::path::Path;
 
 /// The hand-written part of a page ends with this line.

@@ -30,7 +30,6 @@ struct Entry {
 }
 
 impl Directory {
-    #[expect(clippy::expect_used, reason = "a constant that the tests parse")]
     pub(crate) fn new() -> Self {
         Self {
             cluster: "simulated".parse().expect("a valid cluster id"),

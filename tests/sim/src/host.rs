@@ -280,7 +280,6 @@ pub(crate) fn zone_name(zone: u16) -> Zone {
 }
 
 /// Parses a name of the form `word-number`.
-#[expect(clippy::expect_used, reason = "letters, digits and a dash are valid")]
 pub(crate) fn numbered_name(text: &str) -> NodeName {
     text.parse().expect("a valid node name")
 }

@@ -58,6 +58,7 @@ impl Port {
     pub(super) fn new(node: &str, address: SocketAddr) -> Result<Self> {
         let certified = rcgen::generate_simple_self_signed([node.to_owned()])?;
         let key = PrivatePkcs8KeyDer::from(certified.signing_key.serialize_der());
+        #[expect(deprecated, reason = "ring is the one TLS provider (deny.toml)")]
         let mut config = ServerConfig::builder()
             .with_no_client_auth()
             .with_single_cert(vec![certified.cert.der().clone()], key.into())?;

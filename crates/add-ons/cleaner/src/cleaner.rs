@@ -1,6 +1,5 @@
 //! The cleaner's task: it follows the orders, and sweeps while there is one.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Mutex;
@@ -96,7 +95,7 @@ impl Cleaner {
 }
 
 impl Sweeper<'_> {
-    async fn run(mut self) -> Infallible {
+    async fn run(mut self) -> ! {
         loop {
             let targets = lock(&self.links.orders).targets(self.clock.now());
             metrics::gauge!(ADDRESSES).set(targets.len() as f64);
@@ -178,9 +177,9 @@ impl Sweeper<'_> {
     }
 }
 
-async fn check_data_plane(netns_dir: PathBuf, latest: &Mutex<DataPlane>) -> Infallible {
+async fn check_data_plane(netns_dir: PathBuf, latest: &Mutex<DataPlane>) -> ! {
     let Some(service) = data_plane::known_service() else {
-        return std::future::pending().await;
+        std::future::pending::<!>().await
     };
     loop {
         let netns_dir = netns_dir.clone();

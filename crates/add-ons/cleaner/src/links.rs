@@ -1,7 +1,6 @@
 //! A cleaner's links to all aggregators, over which it keeps its orders current.
 
 use std::collections::{BTreeSet, HashMap};
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -68,7 +67,7 @@ impl Links {
         port: u16,
         mut found: mpsc::Receiver<Vec<SocketAddr>>,
         lacks_link: watch::Sender<bool>,
-    ) -> Infallible {
+    ) -> ! {
         // Links in both IP families to one aggregator would replace each other.
         let is_ipv4 = (self.transport.local_addresses().iter()).any(SocketAddr::is_ipv4);
         let (mut wanted, mut failed) = (BTreeSet::new(), BTreeSet::new());

@@ -1,6 +1,5 @@
 //! Runs one [`Member`] of the pod-network group.
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
@@ -254,7 +253,7 @@ impl Probe {
 
 /// Only answers echoes, so that a probe which waits for its certificate does not look unreachable.
 /// Never returns; [`Probe::start`] reports a port that is in use.
-pub async fn answer_echoes(address: IpAddr, ports: Ports) -> Infallible {
+pub async fn answer_echoes(address: IpAddr, ports: Ports) -> ! {
     match Echo::bind(SocketAddr::new(address, ports.plain())).await {
         Ok(mut echo) => loop {
             echo.reply().await;

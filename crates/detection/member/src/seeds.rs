@@ -78,8 +78,8 @@ async fn resolve(
     if literal(seeds).len() == seeds.len() {
         return;
     }
-    for round in 0_u32.. {
-        if *needs_seeds.borrow() || round.is_multiple_of(STEADY_STATE_ROUNDS) {
+    for round in (0..STEADY_STATE_ROUNDS).cycle() {
+        if *needs_seeds.borrow() || round == 0 {
             let addresses = look_up(seeds).await;
             if !addresses.is_empty() {
                 resolved.send_replace(addresses);

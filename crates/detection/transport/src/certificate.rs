@@ -18,6 +18,7 @@ use crate::event::Refusal;
 
 /// The shared crypto provider. It prefers AES-128-GCM, the cheapest suite on CPUs with AES
 /// instructions.
+#[expect(deprecated, reason = "ring is the one TLS provider (deny.toml)")]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: OnceLock<Arc<CryptoProvider>> = OnceLock::new();
     PROVIDER

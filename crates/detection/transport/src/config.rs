@@ -16,7 +16,7 @@ use crate::revocation::Revocations;
 #[must_use]
 pub fn random_reset_seed() -> [u8; 32] {
     let mut seed = [0; 32];
-    let random = rustls::crypto::ring::default_provider().secure_random;
+    let random = crate::certificate::provider().secure_random;
     if random.fill(&mut seed).is_err() {
         tracing::warn!(
             "cannot get random bytes from the operating system; peers will take longer to \

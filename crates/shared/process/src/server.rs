@@ -4,7 +4,6 @@
 //! buffers included, so a full listener takes half of the smallest memory limit, 64 MiB.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -34,7 +33,7 @@ const CONNECTION_TIMEOUT: Duration = Duration::from_secs(60);
 /// A full listener still accepts, and closes the oldest connection of the address that has the most.
 /// A flood therefore displaces only itself. Room for loopback would not be enough: the kubelet probes
 /// a fencer from an address of its node, and Prometheus and `/v1` must work too.
-pub async fn serve(mut listener: TcpListener, router: Router) -> Infallible {
+pub async fn serve(mut listener: TcpListener, router: Router) -> ! {
     let mut tasks = JoinSet::new();
     let mut open: Vec<(IpAddr, AbortHandle)> = Vec::new();
     loop {

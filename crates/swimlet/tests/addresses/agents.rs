@@ -124,12 +124,10 @@ impl Agent<'_> {
 pub(crate) fn kubelet(host: &Host, name: &str) {
     let issued = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
     let key = PrivatePkcs8KeyDer::from(issued.signing_key.serialize_der());
-    let config =
-        ServerConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
-            .with_safe_default_protocol_versions()
-            .unwrap()
-            .with_no_client_auth()
-            .with_single_cert(vec![issued.cert.der().clone()], key.into());
+    #[expect(deprecated, reason = "ring is the one TLS provider (deny.toml)")]
+    let config = ServerConfig::builder()
+        .with_no_client_auth()
+        .with_single_cert(vec![issued.cert.der().clone()], key.into());
     let config = Arc::new(config.unwrap());
     host.enter();
     let listener = TcpListener::bind("0.0.0.0:10250").unwrap();

@@ -1,7 +1,6 @@
 //! A mock API server made from one function. The fake API server has no pagination, webhooks or dry
 //! runs.
 
-use std::convert::Infallible;
 use std::io::Write as _;
 use std::sync::Arc;
 
@@ -26,7 +25,7 @@ pub(super) fn cluster(
         async move {
             let (parts, body) = request.into_parts();
             let body = body.collect_bytes().await.unwrap();
-            Ok::<_, Infallible>(serve(&parts, &body).map(Body::from))
+            Ok::<_, !>(serve(&parts, &body).map(Body::from))
         }
     });
     Cluster {

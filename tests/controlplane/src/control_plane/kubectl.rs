@@ -68,7 +68,6 @@ impl ControlPlane {
     ///
     /// # Panics
     /// When [`Self::try_kubectl`] returns an error.
-    #[expect(clippy::panic, reason = "a failed command fails the test")]
     pub async fn kubectl(&self, arguments: &(impl Arguments + ?Sized)) -> String {
         let output = self.try_kubectl(arguments).await;
         output.unwrap_or_else(|error| panic!("{error:#}"))

@@ -91,7 +91,6 @@ impl Recorder {
         *previous = current;
     }
 
-    #[expect(clippy::print_stdout, reason = "a long run shows its progress")]
     pub(super) fn print(&self, line: fmt::Arguments<'_>) {
         println!("{:7.1} s  {line}", self.now().as_secs_f64());
     }

@@ -1,6 +1,5 @@
 //! Reads Nodes, pods and the leader Lease from the API server, and members from the process table.
 
-use std::convert::Infallible;
 use std::fmt::Debug;
 use std::pin::pin;
 use std::sync::Arc;
@@ -118,7 +117,7 @@ fn index_of(name: &str) -> Option<usize> {
 }
 
 /// Records every start and end of an agent or an aggregator.
-pub(super) async fn sample_processes(world: &World, recorder: &Recorder) -> Infallible {
+pub(super) async fn sample_processes(world: &World, recorder: &Recorder) -> ! {
     let mut previous = Vec::new();
     loop {
         let current = world.nodes.iter().enumerate().flat_map(|(index, node)| {

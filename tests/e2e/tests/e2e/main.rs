@@ -1,13 +1,6 @@
 //! End-to-end tests on a real cluster: the image from the Dockerfile, installed by the README's Helm
 //! command and run by real kubelets. `tests/run e2e [NAME]` runs these tests.
 
-#![expect(
-    clippy::expect_used,
-    clippy::unwrap_used,
-    clippy::print_stderr,
-    reason = "a test that cannot go on fails, and a long one shows its progress"
-)]
-
 mod accounts;
 mod addresses;
 mod chart;

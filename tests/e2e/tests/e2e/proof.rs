@@ -1,7 +1,6 @@
 //! Proof of life with node Leases off: failures that no peer sees are marked, and faults of the proof
 //! check itself mark nothing. The controller manager waits too long to mark a node during a test.
 
-use std::convert::Infallible;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -327,7 +326,7 @@ async fn limit_system_level(world: &World, shares: Option<u32>) {
 }
 
 /// Keeps a request of a node open at all times, by never sending its body.
-pub(crate) async fn occupy_priority_level(world: &World, node: &str) -> Infallible {
+pub(crate) async fn occupy_priority_level(world: &World, node: &str) -> ! {
     /// Shorter than the API server's request timeout.
     const REQUEST_DURATION: Duration = Duration::from_secs(55);
     const REVIEWS: &str = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
@@ -346,7 +345,7 @@ pub(crate) async fn occupy_priority_level(world: &World, node: &str) -> Infallib
 
 /// Runs `test` while `fault` goes on.
 pub(crate) async fn while_running<T>(
-    fault: impl Future<Output = Infallible>,
+    fault: impl Future<Output = !>,
     test: impl Future<Output = T>,
 ) -> T {
     tokio::select! {

@@ -2,8 +2,6 @@
 //! `ipmi_sim` and mock devices. The test plays the kubelets and the leading aggregator, so it can run
 //! many failures at once and interrupt a fence at an exact step.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
-
 mod delays;
 mod faults;
 mod interruptions;

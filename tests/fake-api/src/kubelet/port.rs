@@ -364,10 +364,9 @@ fn acceptor(
     let certified =
         rcgen::generate_simple_self_signed(vec![name.to_owned(), address.ip().to_string()])?;
     let key = PrivatePkcs8KeyDer::from(certified.signing_key.serialize_der());
-    let config =
-        ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-            .with_safe_default_protocol_versions()?
-            .with_no_client_auth()
-            .with_single_cert(vec![certified.cert.der().clone()], key.into())?;
+    #[expect(deprecated, reason = "ring is the one TLS provider (deny.toml)")]
+    let config = ServerConfig::builder()
+        .with_no_client_auth()
+        .with_single_cert(vec![certified.cert.der().clone()], key.into())?;
     Ok(TlsAcceptor::from(Arc::new(config)))
 }

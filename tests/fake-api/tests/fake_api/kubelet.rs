@@ -44,13 +44,11 @@ async fn a_connection_to_a_silent_port_does_not_block_shutdown() {
 
 /// Connects with TLS, asks for /healthz, and returns the connection if the answer is 401.
 async fn probe(address: SocketAddr) -> std::io::Result<TlsStream<TcpStream>> {
-    let config =
-        ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-            .with_safe_default_protocol_versions()
-            .expect("ring has the default versions")
-            .dangerous()
-            .with_custom_certificate_verifier(accept_any_certificate())
-            .with_no_client_auth();
+    #[expect(deprecated, reason = "ring is the one TLS provider (deny.toml)")]
+    let config = ClientConfig::builder()
+        .dangerous()
+        .with_custom_certificate_verifier(accept_any_certificate())
+        .with_no_client_auth();
     let stream = TcpStream::connect(address).await?;
     let name = ServerName::IpAddress(address.ip().into());
     let mut stream = TlsConnector::from(Arc::new(config))

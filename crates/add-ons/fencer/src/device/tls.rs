@@ -38,6 +38,7 @@ pub(super) fn connector(bundle: &str) -> Option<TlsConnector> {
     }
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(bundle.iter().cloned());
+    #[expect(deprecated, reason = "ring is the one TLS provider (deny.toml)")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let chains = WebPkiServerVerifier::builder_with_provider(roots.into(), provider.clone());
     let verifier = Verifier {

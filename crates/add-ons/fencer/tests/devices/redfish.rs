@@ -67,6 +67,7 @@ impl Bmc {
             "-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n",
             STANDARD.encode(&der)
         );
+        #[expect(deprecated, reason = "ring is the one TLS provider (deny.toml)")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
         let key = provider.key_provider.load_private_key(key).unwrap();

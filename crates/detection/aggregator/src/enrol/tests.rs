@@ -1,7 +1,6 @@
 //! Enrolment, certificate renewal and CA rotation in a running mesh on loopback.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -319,7 +318,7 @@ impl Cluster {
 
     async fn stored_ca(&self) -> KeptCa {
         let store = self.store();
-        store.open(|_| Ok::<_, Infallible>(None)).await.unwrap()
+        store.open(|_| Ok::<_, !>(None)).await.unwrap()
     }
 
     /// Replaces a member's certificate by one of `ca` that is valid for the time `left`, and returns that.
@@ -353,7 +352,7 @@ impl Cluster {
             let mut ca = stored.unwrap().clone();
             let (stage, _) = ca.rotation.as_ref().unwrap().split_once(' ').unwrap();
             ca.rotation = Some(format!("{stage} since 2000-01-01T00:00:00Z"));
-            Ok::<_, Infallible>(Some(ca))
+            Ok::<_, !>(Some(ca))
         };
         self.store().open(backdate).await.unwrap();
     }

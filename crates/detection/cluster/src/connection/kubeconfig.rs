@@ -224,7 +224,7 @@ fn proxy(server: &Uri, variable: impl Fn(&str) -> Option<String>) -> Option<Uri>
     }
     // The matcher spells Go's `*.name` as `.name`.
     let direct = direct.join(",").replace("*.", ".");
-    let matcher = Matcher::builder().all(&proxy).no(direct).build();
+    let matcher = Matcher::builder().all(&proxy).no(direct).build_lossy();
     matcher.intercept(server)?;
     proxy.parse().ok()
 }

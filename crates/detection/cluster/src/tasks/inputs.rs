@@ -22,7 +22,7 @@ pub(super) struct Inputs {
     pub(super) waiting_pods: watch::Receiver<Arc<WaitingPods>>,
 }
 
-type Sent = Result<(), SendError<Input>>;
+type Sent = Result<(), SendError<()>>;
 
 impl Inputs {
     /// Runs until the judge's channel closes.
@@ -32,9 +32,7 @@ impl Inputs {
         loop {
             let now = Some(!self.requests.is_empty());
             if std::mem::replace(&mut has_backlog, now) != now {
-                self.to_judge
-                    .send(Input::RequestBacklog(now == Some(true)))
-                    .await?;
+                self.send(Input::RequestBacklog(now == Some(true))).await?;
             }
             tokio::select! {
                 biased;
@@ -52,13 +50,18 @@ impl Inputs {
         }
     }
 
+    async fn send(&self, input: Input) -> Sent {
+        self.to_judge.reserve().await?.send(input);
+        Ok(())
+    }
+
     async fn forward(&self, input: Input) -> Sent {
         let (rerouted, node) = match &input {
             Input::Node(seen) => (Some(seen.node.name.clone()), Some(seen.node.clone())),
             Input::AgentPod { node, .. } => (Some(node.clone()), None),
             _ => (None, None),
         };
-        self.to_judge.send(input).await?;
+        self.send(input).await?;
         if let Some(name) = rerouted {
             self.send_routes(name).await?;
         }
@@ -71,16 +74,16 @@ impl Inputs {
 
     async fn send_routes(&self, node: NodeName) -> Sent {
         let routes = self.router.routes(&node);
-        self.to_judge.send(Input::Routes { node, routes }).await
+        self.send(Input::Routes { node, routes }).await
     }
 
     async fn send_policy(&self, node: NodeRef) -> Sent {
         let policy = self.store.policy(&node);
-        self.to_judge.send(Input::Policy { node, policy }).await
+        self.send(Input::Policy { node, policy }).await
     }
 
     async fn send_waiting_pods(&mut self) -> Sent {
         let pods = Arc::clone(&self.waiting_pods.borrow_and_update());
-        self.to_judge.send(Input::WaitingPods(pods)).await
+        self.send(Input::WaitingPods(pods)).await
     }
 }

@@ -216,8 +216,8 @@ fn a_self_report_reaches_each_aggregator_exactly_once() {
     };
     net.input(4, Input::SelfReport(report.clone()));
     net.run(2 * SECOND);
-    for aggregator in 0..3 {
-        let received: Vec<_> = net.nodes[aggregator]
+    for (aggregator, node) in net.nodes[..3].iter().enumerate() {
+        let received: Vec<_> = node
             .events
             .iter()
             .filter_map(|(at, event)| match event {

@@ -61,7 +61,7 @@ impl Cilium {
     fn insert<const KEY: usize, const VALUE: usize>(&self, name: &str, key: &[u8], value: &[u8]) {
         let map = Map::HashMap(MapData::from_pin(self.pins.join(name)).unwrap());
         let mut map = HashMap::<_, [u8; KEY], [u8; VALUE]>::try_from(map).unwrap();
-        map.insert(padded(key), padded(value), 0).unwrap();
+        map.insert(&padded(key), &padded(value), 0).unwrap();
     }
 
     fn add_backend(&self, id: u32, backend: &str) {
@@ -147,7 +147,7 @@ fn a_long_scan_for_a_removed_backend_spares_no_other_connection() {
     let cilium = Cilium::new();
     let mut full = HashMap::<_, [u8; 14], [u8; 56]>::create(ENTRIES + 64, 0).unwrap();
     for index in 0..ENTRIES {
-        full.insert(padded(&index.to_ne_bytes()), [0; 56], 0)
+        full.insert(&padded(&index.to_ne_bytes()), &[0; 56], 0)
             .unwrap();
     }
     let pin = cilium.pins.join("cilium_ct4_global");

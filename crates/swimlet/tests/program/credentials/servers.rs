@@ -201,6 +201,7 @@ impl Tls {
     async fn bind() -> (Self, String) {
         let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
         let key = PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());
+        #[expect(deprecated, reason = "ring is the one TLS provider (deny.toml)")]
         let config = ServerConfig::builder()
             .with_no_client_auth()
             .with_single_cert(vec![own.cert.der().clone()], key.into());

@@ -46,6 +46,7 @@ static SKIPS_KEY_CHECK: AtomicBool = AtomicBool::new(false);
 /// skips that if the private key does not reveal its public key. The API server still verifies both.
 /// kube takes no TLS settings, so this goes through the process's default crypto provider.
 pub(super) fn client(config: Config) -> Result<Client, ClientError> {
+    #[expect(deprecated, reason = "ring is the one TLS provider (deny.toml)")]
     let provider = CryptoProvider {
         key_provider: &Keys,
         ..ring::default_provider()

@@ -56,9 +56,8 @@ impl Machine {
     pub(super) async fn start(tasks: &mut Tasks) -> anyhow::Result<Self> {
         let certified = rcgen::generate_simple_self_signed(["bmc".to_owned()])?;
         let key = PrivatePkcs8KeyDer::from(certified.signing_key.serialize_der());
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let config = ServerConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()?
+        #[expect(deprecated, reason = "ring is the one TLS provider (deny.toml)")]
+        let config = ServerConfig::builder()
             .with_no_client_auth()
             .with_single_cert(vec![certified.cert.der().clone()], key.into())?;
         let tcp = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;

@@ -1,5 +1,3 @@
-use std::convert::Infallible;
-
 use kube::client::Body;
 use serde_json::{Value, json};
 use swimlet_policy::NodeLivenessPolicy;
@@ -17,7 +15,7 @@ fn read_only_client() -> kube::Client {
         let allowed = review["spec"]["resourceAttributes"]["verb"] != "patch";
         review["status"] = json!({ "allowed": allowed });
         let body = Body::from(review.to_string().into_bytes());
-        Ok::<_, Infallible>(http::Response::new(body))
+        Ok::<_, !>(http::Response::new(body))
     };
     kube::Client::new(tower::service_fn(review), "default")
 }

@@ -125,7 +125,7 @@ fn parse<T: DeserializeOwned>(path: &Path) -> Result<Vec<T>, Error> {
         // Otherwise some strings that kubectl writes without quotes would change, such as `oN`.
         strict_booleans: true,
         leading_zero_numbers_as_strings: true,
-        underscored_numbers_as_strings: true,
+        allow_numeric_underscores: false,
         non_finite_float_policy: NonFiniteFloatPolicy::AsString,
     };
     // The reader also decodes UTF-16, which PowerShell writes.

@@ -1,5 +1,4 @@
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 
 use kube::client::Body;
@@ -41,7 +40,7 @@ async fn run(
             query.filter(position).collect::<String>()
         ));
         let response = http::Response::new(Body::from(bodies.pop_front().unwrap()));
-        std::future::ready(Ok::<_, Infallible>(response))
+        std::future::ready(Ok::<_, !>(response))
     });
     let collection = Collection::nodes(&kube::Client::new(server, "default"));
     let mut events = configure(ListWatch::new(collection, 1)).events::<Object>();

@@ -56,8 +56,8 @@ fn three_observers_report_a_crash_within_seconds_and_accuse_no_other_member() {
             .map(|(_, claim)| claim.accuser)
             .collect();
         assert!(accusers.len() >= 3, "{agents} agents: {accusers:?}");
-        for aggregator in 0..aggregators {
-            let received = net.nodes[aggregator].events.iter().any(|(at, event)| {
+        for (aggregator, node) in net.nodes[..aggregators].iter().enumerate() {
+            let received = node.events.iter().any(|(at, event)| {
                 *at >= crashed_at && matches!(event, Event::Claim(claim) if claim.subject == key)
             });
             assert!(received, "aggregator {aggregator}");
