@@ -56,12 +56,13 @@ struct Cache {
 
 impl Port {
     pub(super) fn new(node: &str, address: SocketAddr) -> Result<Self> {
-        let certified = rcgen::generate_simple_self_signed([node.to_owned()])?;
-        let key = PrivatePkcs8KeyDer::from(certified.signing_key.serialize_der());
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+        let certificate = rcgen::CertificateParams::new([node.to_owned()])?.self_signed(&key)?;
+        let key = PrivatePkcs8KeyDer::from(key.serialize_der());
         #[expect(deprecated, reason = "ring is the one TLS provider (deny.toml)")]
         let mut config = ServerConfig::builder()
             .with_no_client_auth()
-            .with_single_cert(vec![certified.cert.der().clone()], key.into())?;
+            .with_single_cert(vec![certificate.der().clone()], key.into())?;
         // No check resumes a session.
         config.send_tls13_tickets = 0;
         Ok(Self {

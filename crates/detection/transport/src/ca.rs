@@ -6,7 +6,7 @@ use rcgen::string::PrintableString;
 use rcgen::{
     BasicConstraints, Certificate, CertificateParams, CertificateSigningRequestParams,
     DistinguishedName, DnType, DnValue, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, PublicKeyData, SanType,
+    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SanType,
 };
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -84,7 +84,7 @@ impl Authority {
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let now = now();
         set_validity(&mut params, now - BACKDATE_MAX, now + AUTHORITY_VALIDITY);
-        let key = KeyPair::generate().map_err(issue_error(&subject))?;
+        let key = new_key(&subject)?;
         let certificate = params.self_signed(&key).map_err(issue_error(&subject))?;
         Ok(Self {
             certificate_pem: certificate.pem(),
@@ -165,7 +165,7 @@ impl Authority {
         not_after: SystemTime,
     ) -> Result<Issued, IssueError> {
         let subject = subject.into();
-        let key = KeyPair::generate().map_err(issue_error(subject.identity))?;
+        let key = new_key(subject.identity)?;
         let certificate = self.sign_certificate(subject, &key, not_before, not_after)?;
         Ok(Issued {
             certificate_pem: certificate.pem(),
@@ -230,7 +230,7 @@ impl Authority {
 
 /// Returns a new private key (PEM) and a signing request (PKCS #10, DER) for `identity`.
 pub(crate) fn signing_request(identity: &Identity) -> Result<(String, Vec<u8>), IssueError> {
-    let key = KeyPair::generate().map_err(issue_error(identity))?;
+    let key = new_key(identity)?;
     let mut params = CertificateParams::default();
     params.distinguished_name = common_name(identity.name.as_str());
     let request = params
@@ -245,6 +245,11 @@ fn backdate(validity: Duration) -> Duration {
 
 fn invalid_ca(reason: impl std::fmt::Display) -> AuthorityError {
     AuthorityError(reason.to_string())
+}
+
+/// With P-384, which is rcgen's default, handshakes take several times as much CPU time.
+fn new_key(subject: &impl ToString) -> Result<KeyPair, IssueError> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(issue_error(subject))
 }
 
 fn issue_error(subject: &impl ToString) -> impl Fn(rcgen::Error) -> IssueError {
@@ -293,6 +298,22 @@ impl std::fmt::Debug for Issued {
 mod tests {
     use super::*;
     use crate::Credentials;
+
+    #[test]
+    fn the_keys_of_the_ca_and_the_members_are_p256() {
+        let identity: Identity = "spiffe://test/node/a".parse().unwrap();
+        let authority = Authority::new(&identity.cluster).unwrap();
+        let issued = authority.issue(&identity, AUTHORITY_VALIDITY).unwrap();
+        let (requested, _) = signing_request(&identity).unwrap();
+        for pem in [
+            authority.issuer.key().serialize_pem(),
+            issued.key_pem,
+            requested,
+        ] {
+            let key = KeyPair::from_pem(&pem).unwrap();
+            assert_eq!(key.algorithm(), &PKCS_ECDSA_P256_SHA256);
+        }
+    }
 
     #[test]
     fn a_key_that_lost_its_line_breaks_is_not_quoted() {

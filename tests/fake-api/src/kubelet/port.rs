@@ -361,12 +361,13 @@ fn acceptor(
     name: &str,
     address: SocketAddr,
 ) -> Result<TlsAcceptor, Box<dyn std::error::Error + Send + Sync>> {
-    let certified =
-        rcgen::generate_simple_self_signed(vec![name.to_owned(), address.ip().to_string()])?;
-    let key = PrivatePkcs8KeyDer::from(certified.signing_key.serialize_der());
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+    let names = [name.to_owned(), address.ip().to_string()];
+    let certificate = rcgen::CertificateParams::new(names)?.self_signed(&key)?;
+    let key = PrivatePkcs8KeyDer::from(key.serialize_der());
     #[expect(deprecated, reason = "ring is the one TLS provider (deny.toml)")]
     let config = ServerConfig::builder()
         .with_no_client_auth()
-        .with_single_cert(vec![certified.cert.der().clone()], key.into())?;
+        .with_single_cert(vec![certificate.der().clone()], key.into())?;
     Ok(TlsAcceptor::from(Arc::new(config)))
 }

@@ -1,7 +1,7 @@
 use std::net::TcpListener as StdListener;
 
-use rustls::ServerConfig;
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
+use rustls::{CipherSuite, NamedGroup, ServerConfig};
 use socket2::{Domain, Socket, Type};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
@@ -38,8 +38,7 @@ pub(super) fn certificate(
     (certificate.der().clone(), key)
 }
 
-/// Checks a TLS server that has a certificate with these names, and sends `response`.
-async fn check_server(common_name: &str, names: &[&str], response: &[u8]) -> PortAnswer {
+fn acceptor(common_name: &str, names: &[&str]) -> TlsAcceptor {
     let (certificate, key) = certificate(common_name, names);
     let config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])
@@ -47,13 +46,15 @@ async fn check_server(common_name: &str, names: &[&str], response: &[u8]) -> Por
         .with_no_client_auth()
         .with_single_cert(vec![certificate], key)
         .unwrap();
+    TlsAcceptor::from(Arc::new(config))
+}
+
+/// Checks a TLS server that has a certificate with these names, and sends `response`.
+async fn check_server(common_name: &str, names: &[&str], response: &[u8]) -> PortAnswer {
     let (listener, address) = listen().await;
     let serve = async {
         let (stream, _) = listener.accept().await.unwrap();
-        let mut stream = TlsAcceptor::from(Arc::new(config))
-            .accept(stream)
-            .await
-            .unwrap();
+        let mut stream = acceptor(common_name, names).accept(stream).await.unwrap();
         let mut request = [0; 512];
         let len = stream.read(&mut request).await.unwrap();
         assert!(request[..len].starts_with(b"GET /healthz HTTP/1.1\r\n"));
@@ -65,6 +66,27 @@ async fn check_server(common_name: &str, names: &[&str], response: &[u8]) -> Por
     let node = node();
     let (checked, ()) = tokio::join!(kubelet_port(address, &node, LONG), serve);
     checked
+}
+
+/// Links and enrolment use the same provider.
+#[tokio::test]
+async fn a_handshake_uses_the_cheapest_key_exchange_and_cipher() {
+    let (listener, address) = listen().await;
+    let serve = async {
+        let (stream, _) = listener.accept().await.unwrap();
+        let stream = acceptor("node-1", &[]).accept(stream).await.unwrap();
+        let (_, tls) = stream.get_ref();
+        (
+            tls.negotiated_key_exchange_group().unwrap().name(),
+            tls.negotiated_cipher_suite().unwrap().suite(),
+        )
+    };
+    let node = node();
+    let (_, negotiated) = tokio::join!(kubelet_port(address, &node, LONG), serve);
+    assert_eq!(
+        negotiated,
+        (NamedGroup::X25519, CipherSuite::TLS13_AES_128_GCM_SHA256)
+    );
 }
 
 /// A kubelet that requires authentication is alive.
