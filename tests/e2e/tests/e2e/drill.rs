@@ -257,7 +257,7 @@ async fn failed_connects(service: SocketAddr, running: &mpsc::Sender<()>) -> Vec
             let result = timeout(Duration::from_millis(900), socket.connect(service)).await;
             (!matches!(result, Ok(Ok(_)))).then_some(sent)
         });
-        sleep(Duration::from_millis(30)).await;
+        sleep(Duration::from_millis(15)).await;
     }
     requests.join_all().await.into_iter().flatten().collect()
 }

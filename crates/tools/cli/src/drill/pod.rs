@@ -19,16 +19,17 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::{Instant, sleep, timeout};
 
-/// With one dead endpoint of six, four requests fail each second.
-const REQUEST_INTERVAL: Duration = Duration::from_millis(40);
+/// Requests reach the dead endpoint at random. With six endpoints, the last failure is over a
+/// second before the outage's end in one drill of 80,000 for each client.
+const REQUEST_INTERVAL: Duration = Duration::from_millis(15);
 /// Just under TCP's first retransmission, so that a request goes to one endpoint only.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(900);
 const LOG_INTERVAL: Duration = Duration::from_millis(200);
 /// Used in turn. The kernel would soon reuse the port of a failed request, whose conntrack entry
 /// leads to the dead pod for two more minutes, and the last failure would be a matter of chance.
 const SOURCE_PORTS: Range<u16> = 12_000..30_000;
-/// Six clients have at most 24 connections each. Any more wait in the kernel's backlog.
-const CONNECTIONS_MAX: usize = 256;
+/// Six clients have at most 61 connections each. Any more wait in the kernel's backlog.
+const CONNECTIONS_MAX: usize = 512;
 
 /// One line of the log, which supersedes all earlier ones. Times are seconds since the client started.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
