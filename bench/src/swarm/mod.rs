@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use swimlet_judge::{Profile, Verdict};
+use swimlet_judge::{Profile, Step, Verdict};
 use swimlet_mesh::{Commons, Event as MeshEvent};
 use swimlet_protocol::{MemberKey, MemberState, Role, Zone};
 use swimlet_transport::{Stats as TransportStats, Transport};
@@ -348,7 +348,7 @@ impl Swarm {
     /// Returns how long a new leader waits before it may mark nodes.
     #[must_use]
     pub(crate) fn detection(&self) -> Duration {
-        Profile::Default.detection()
+        Profile::Default.timing(Step::Node).settling
     }
 
     /// Stops everything. Nothing is left running or bound.

@@ -2,18 +2,32 @@
 
 use std::time::Duration;
 
+use crate::interface::config::Timing;
 use crate::interface::percent::Percent;
 
 // ---- failure thresholds and verification ---------------------------------------
 
-/// The default profile's failure threshold for a Node. Transient outages, such as a switch failover or a
-/// live migration's pause, end within about 3 s.
-pub(crate) const PERSISTENCE_DEFAULT: Duration = Duration::from_secs(4);
-/// The failure threshold for replicas, and of the `fast` profile: one probe period after the first missed probe.
-pub(crate) const PERSISTENCE_FAST: Duration = Duration::from_secs(1);
-/// The failure threshold of the `cautious` profile. It exceeds the kubelet's Lease renewal period
-/// of 10 s + 4%, so a live kubelet renews before it expires.
-pub const PERSISTENCE_CAUTIOUS: Duration = Duration::from_secs(15);
+/// The default profile's waits for a Node. Transient outages, such as a switch failover or a live
+/// migration's pause, end within about 3 s. The first Lease read is requested at the first failure
+/// report, so a window of half the threshold leaves the other half to retry a lost read.
+pub(crate) const TIMING_DEFAULT_NODE: Timing = Timing {
+    threshold: Duration::from_secs(4),
+    lease_window: Duration::from_secs(2),
+    settling: Duration::from_secs(7),
+};
+/// The waits for replicas, and of the `fast` profile: one probe period after the first missed probe.
+pub(crate) const TIMING_FAST: Timing = Timing {
+    threshold: PROBE_PERIOD,
+    lease_window: Duration::from_millis(500),
+    settling: Duration::from_secs(3),
+};
+/// The waits of the `cautious` profile. Every live kubelet renews a default Lease before the threshold,
+/// and within the Lease window even if the first reads failed.
+pub(crate) const TIMING_CAUTIOUS: Timing = Timing {
+    threshold: Duration::from_secs(15),
+    lease_window: RENEWAL_SEEN_WITHIN,
+    settling: Duration::from_secs(18),
+};
 /// The in-tree controller's default `--node-monitor-grace-period` (50 s since 1.32). While a node's
 /// data plane may still work, swimlet never marks it sooner than this.
 pub const IN_TREE_GRACE: Duration = Duration::from_secs(50);
@@ -31,9 +45,9 @@ pub(crate) const RESTORE_AFTER: Duration = Duration::from_millis(200);
 /// How long after a host's return its replicas may be restored. A running kubelet has done that by then.
 pub(crate) const RESTORE_WITHIN: Duration = Duration::from_secs(30);
 /// Time between two rounds of verification.
-pub(crate) const ROUND_INTERVAL: Duration = Duration::from_secs(1);
-/// The time between two verification rounds in the `fast` profile.
-pub(crate) const ROUND_INTERVAL_FAST: Duration = Duration::from_millis(500);
+pub(crate) const ROUND_INTERVAL: Duration = Duration::from_millis(500);
+/// The time between two verification rounds in the `cautious` profile.
+pub(crate) const ROUND_INTERVAL_CAUTIOUS: Duration = Duration::from_secs(1);
 /// The number of verification rounds that must agree, because a burst of loss can spoil one.
 pub const ROUNDS_MIN: u32 = 2;
 /// Each member is probed about once in this time, by all its observers together.
@@ -63,7 +77,7 @@ pub(crate) const FAST_ROUNDS_FOR: Duration = Duration::from_secs(70);
 /// container restart takes seconds, and its first back-off is 10 s.
 pub(crate) const AGENT_MISSING_AFTER: Duration = Duration::from_secs(30);
 /// How long after the failure threshold a silent node with too few witnesses is reported as
-/// unverifiable: five rounds.
+/// unverifiable: at least five rounds.
 pub(crate) const UNVERIFIABLE_AFTER: Duration = Duration::from_secs(5);
 /// The highest local health multiplier (Lifeguard, arXiv 1707.00788 §IV-A; 0–8) at which a member's
 /// failure reports still count. It is half the scale, where the member's own timeouts have grown
@@ -106,15 +120,8 @@ pub(crate) const SILENT_PERIODS: u32 = 2;
 /// The interval between Lease reads while a heartbeat silence is measured: twice per default
 /// heartbeat period.
 pub(crate) const LEASE_READ_INTERVAL: Duration = Duration::from_secs(5);
-/// The failure threshold divided by this is the minimum time between the two Lease reads that a
-/// decision compares. The first read is requested at the first failure report, which leaves half of
-/// the threshold to retry a lost read.
-pub(crate) const LEASE_WATCHED_DIVISOR: u32 = 2;
 /// The time in which every live kubelet renews a default Lease: its 10 s period and 4% of jitter.
 pub(crate) const RENEWAL_SEEN_WITHIN: Duration = Duration::from_secs(11);
-/// The minimum time between the two compared Lease reads in the `cautious` profile. Every live
-/// kubelet renews in between, even if the first reads failed.
-pub(crate) const LEASE_WATCHED_CAUTIOUS: Duration = RENEWAL_SEEN_WITHIN;
 /// How late a renewal may be before it counts as missed. A kubelet starts its next period only when
 /// the API server has answered, and Kubernetes' objective for that is 1 s.
 pub(crate) const RENEWAL_MARGIN: Duration = Duration::from_secs(1);
@@ -343,7 +350,7 @@ pub(crate) const PEER_VIEW_FRESH: Duration = Duration::from_secs(12);
 pub(crate) const DAMPING_WINDOW: Duration = Duration::from_secs(30 * 60);
 /// The episode within the damping window from which each one doubles the failure threshold.
 pub const DAMPING_FROM: u32 = 3;
-/// Largest power of two that damping multiplies by: 32 s in the default profile.
+/// Largest power of two that damping multiplies by: by default 8 s for replicas, and 32 s for the Node.
 pub(crate) const DAMPING_POWER_MAX: u32 = 3;
 /// How long new evidence about a node stays weak after its kubelet reverted a mark. A node that
 /// loses most of its packets alternates between seconds of silence and heartbeats, and with a short

@@ -22,6 +22,7 @@ use crate::constants::{CAME_BACK_WITHIN, IN_TREE_GRACE};
 use crate::evidence::state::{Node, WriteState};
 use crate::evidence::suspicion::{Extent, Suspicion};
 use crate::facts::view::View;
+use crate::interface::config::Step;
 use crate::interface::input::SeenShare;
 use crate::interface::mode::Mode;
 use crate::interface::node::ReadyStatus;
@@ -40,7 +41,7 @@ pub(crate) struct Facts {
     pub(crate) missing_proof: Option<MissingProof>,
     /// `None` unless the kubelet has been silent for 15 minutes, or a longer grace period.
     pub(crate) expiry: Option<Expiry>,
-    /// The failure threshold: 4 s by default, and longer for a node that flaps.
+    /// The failure threshold of the first step: 1 s by default, and longer for a node that flaps.
     pub(crate) threshold: Duration,
     /// The status of the Node's Ready condition, from any writer.
     pub(crate) status: Option<ReadyStatus>,
@@ -99,7 +100,7 @@ pub(crate) struct Limits {
     pub(crate) has_several_zones: bool,
 }
 
-/// What has disturbed this aggregator within one detection interval.
+/// What has disturbed this aggregator within a step's settling time.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Disruptions {
     pub(crate) stall: bool,
@@ -126,7 +127,7 @@ impl View<'_> {
             peers,
             missing_proof: self.missing_proof(node),
             expiry: self.expiry(node),
-            threshold: node.threshold(now),
+            threshold: node.threshold(Step::Replicas, now),
             status: node.status(),
             marked_as: mark.map(|mark| mark.verdict),
             applied_mark: applied_mark.map(|mark| mark.verdict),

@@ -15,7 +15,7 @@
 //! | 3. Rules | The first rule that applies to those facts gives the ruling. | `rules.rs` |
 //! | 4. Holds | Holds and circuit breakers can delay a mark, but never change the ruling. | `rules/holds.rs` |
 //! | 5. Decision | The leader emits one decision at a time, given a live Node watch and a fresh Lease read. It withdraws one that it would not make again. | `judge/gate.rs`, `judge/decide.rs` |
-//! | 6. Pods | By default, the first decision marks only replicas, and a second one the Node. Each node's order says whether its pods are to be marked or restored. | `judge/pod_mark.rs`, `judge/pod_orders.rs` |
+//! | 6. Pods | The first decision marks only replicas, unless the Node is due as well. A second one marks the Node. Each node's order says whether its pods are to be marked or restored. | `judge/pod_mark.rs`, `judge/pod_orders.rs` |
 //!
 //! Rules and holds change nothing. The judge stores three of its results, which later ticks read as
 //! evidence:
@@ -28,7 +28,7 @@
 //!
 //! The judge also asks for evidence. A failure report ([`Input::Claim`]) comes about a second after a
 //! crash, and opens a *case*. The leader then reads the node's Lease ([`Output::ReadLease`]), and has
-//! verifiers check its agent and its kubelet port once a second ([`Output::Verify`]). Any answer from
+//! verifiers check its agent and its kubelet port twice a second ([`Output::Verify`]). Any answer from
 //! the agent closes the case.
 //!
 //! A node that peers miss, or that lacks proof of life, gets a heartbeat request
@@ -63,13 +63,13 @@ pub use constants::{
     ASK_AGAIN_AFTER, ASKS_MAX, DAMPING_FROM, ECHO_FLOOR, ECHO_GAP_MAX, GRADED_WITHIN, HEARD_WITHIN,
     IN_TREE_GRACE, IN_TREE_REASON, LATE_LOOK, LATE_MAX, LEASE_DURATION_DEFAULT,
     LEASE_JITTERED_PERCENT, LEASE_READS_MAX, LEASE_RENEWALS_PER_DURATION, MEMBERS_MAX,
-    NODE_REQUESTS_AT_ONCE, NODES_MAX, PERSISTENCE_CAUTIOUS, PROBE_PERIOD, ROUNDS_MIN,
-    TAKEN_BACK_EXCUSED_WITHIN, UNREPORTED_AFTER, WITNESSES_MIN,
+    NODE_REQUESTS_AT_ONCE, NODES_MAX, PROBE_PERIOD, ROUNDS_MIN, TAKEN_BACK_EXCUSED_WITHIN,
+    UNREPORTED_AFTER, WITNESSES_MIN,
 };
 pub use constants::{DEFAULT_NODE_MARK_DELAY, SPARED_FOR};
 pub use evidence::self_checks::ProofStatus;
 pub use interface::account::{Account, Awaits, Cause, Done, Health, Missing};
-pub use interface::config::{Config, Percent, Profile};
+pub use interface::config::{Config, Percent, Profile, Step, Timing};
 pub use interface::evidence::{Evidence, Weakness, Witness};
 pub use interface::explain::Explanation;
 pub use interface::explain::{Accusation, Found, OwnWord, Word};

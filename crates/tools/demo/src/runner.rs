@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::bail;
 use kube::Client;
 use serde_json::json;
-use swimlet_judge::{Profile, Verdict};
+use swimlet_judge::{Profile, Step, Verdict};
 use swimlet_mesh::Event as MeshEvent;
 use swimlet_protocol::{Finding, MemberKey};
 use tokio::sync::mpsc;
@@ -145,7 +145,7 @@ impl Runner {
             return false;
         }
         let since = *self.history.led_since.get_or_insert_with(Instant::now);
-        since.elapsed() >= Profile::Default.detection()
+        since.elapsed() >= Profile::Default.timing(Step::Node).settling
     }
 
     /// Prints the members' notifications since the last call.

@@ -1,6 +1,6 @@
 //! Translates a scenario into the settings of the production roles.
 
-use swimlet_judge::{Limit, Mode, NodeRef, Off, Policy, WaitingPods};
+use swimlet_judge::{Limit, Mode, NodeRef, Off, Policy, Step, WaitingPods};
 use swimlet_protocol::MemberKey;
 use swimlet_scenario::{Feature, Guard, Profile, Topology};
 
@@ -35,7 +35,7 @@ pub(crate) fn policy(env: &Env, node: &NodeRef) -> Option<Policy> {
     let node = env.hosts.named(&node.name)?;
     let pools = || settings.pools(node, now);
     let profiles = pools().map(|(_, pool)| profile(pool.profile.unwrap_or(topology.profile)));
-    let slowest = profiles.max_by_key(|profile| profile.detection())?;
+    let slowest = profiles.max_by_key(|profile| profile.timing(Step::Node).threshold)?;
     let mut policy = Policy::new(mode(settings.is_observed(node, now)), slowest);
     policy.node_mark_delay = settings.delay(node, now, topology.node_mark_delay);
     for (index, pool) in pools() {

@@ -5,7 +5,7 @@ use std::mem::{replace, take};
 use std::time::Duration;
 
 use swimlet_api::v1::history::{Ending, FAILURE_MS, History, Incident};
-use swimlet_judge::{NodeRef, Profile};
+use swimlet_judge::{NodeRef, Profile, Step};
 use swimlet_protocol::{Moment, NodeName};
 
 use super::retention::{fold, today};
@@ -99,7 +99,8 @@ impl Recorder {
             day.covered_ms = day.covered_ms.saturating_add(ms(elapsed));
             let reached =
                 (0..Profile::ALL.len()).rfind(|i| report.silences[*i] > self.silences[*i]);
-            let threshold = reached.map_or(0, |index| ms(Profile::ALL[index].persistence()));
+            let timing = reached.map(|index| Profile::ALL[index].timing(Step::Node));
+            let threshold = timing.map_or(0, |timing| ms(timing.threshold));
             day.threshold_reached_ms = day.threshold_reached_ms.max(threshold);
         }
         self.silences = report.silences;

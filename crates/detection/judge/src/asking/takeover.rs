@@ -10,6 +10,7 @@ use crate::evidence::state::Node;
 use crate::evidence::world::World;
 use crate::facts::Reachability;
 use crate::facts::view::{Awaited, View};
+use crate::interface::config::Step;
 use crate::interface::outbox::Outbox;
 use crate::interface::output::Output;
 
@@ -88,9 +89,9 @@ pub(crate) fn leads_from_silent_host(view: &View<'_>) -> bool {
 
 /// Whether the node's own failure can explain an election or an API outage, so that neither delays
 /// its mark. This aggregator must have verified it for the whole failure threshold.
-pub(crate) fn explains_disruption(now: Moment, node: &Node) -> bool {
+pub(crate) fn explains_disruption(now: Moment, node: &Node, step: Step) -> bool {
     node.case.as_ref().is_some_and(|case| {
         (case.hosts_aggregator() || node.control_plane)
-            && now.since(case.fast_since()) >= node.profile.persistence()
+            && now.since(case.fast_since()) >= node.profile.timing(step).threshold
     })
 }

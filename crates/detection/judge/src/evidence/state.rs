@@ -23,7 +23,7 @@ use crate::evidence::node_echo::NodeEchoTrack;
 use crate::evidence::self_checks::{ProofCheck, SelfChecks};
 use crate::evidence::suspicion::Suspicion;
 use crate::interface::account::Awaits;
-use crate::interface::config::Profile;
+use crate::interface::config::{Profile, Step};
 use crate::interface::node::{Lifecycle, NodeSeen, ReadyCondition, ReadyStatus};
 use crate::interface::output::PodOrder;
 use crate::interface::policy::{Policy, Pool};
@@ -38,7 +38,7 @@ pub(crate) struct Node {
     pub(crate) seen: NodeSeen,
     /// The node's own policy; `None` if the installation's default applies.
     pub(crate) policy: Option<Box<Policy>>,
-    /// The profile that times its first mark, by that policy or the defaults.
+    /// Its profile, by that policy or the defaults.
     pub(crate) profile: Profile,
     /// Whether an API server may run on the node.
     pub(crate) control_plane: bool,
@@ -461,16 +461,12 @@ impl Node {
 
     /// The failure threshold. Flap damping lengthens it, but never beyond the time in which a node
     /// without witnesses is marked. A node that is rebooted several times does not flap.
-    pub(crate) fn threshold(&self, now: Moment) -> Duration {
-        self.threshold_in(self.profile, now)
-    }
-
-    /// The failure threshold that the node would have in this profile.
-    pub(crate) fn threshold_in(&self, profile: Profile, now: Moment) -> Duration {
+    pub(crate) fn threshold(&self, step: Step, now: Moment) -> Duration {
+        let threshold = self.profile.timing(step).threshold;
         if self.is_shutting_down() {
-            return profile.persistence();
+            return threshold;
         }
-        (profile.persistence() * self.marks.damping(now)).min(Wait::Full.duration())
+        (threshold * self.marks.damping(now)).min(Wait::Full.duration())
     }
 
     /// Whether its kubelet's answer would matter. A hold stops requests too.

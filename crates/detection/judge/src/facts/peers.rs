@@ -15,6 +15,7 @@ use crate::evidence::suspicion::{Findings, Round, Suspicion};
 use crate::evidence::world::Host;
 use crate::facts::silence::Silence;
 use crate::facts::view::{Awaited, View};
+use crate::interface::config::Step;
 use crate::interface::table::{Agent, Heartbeats, Port};
 use crate::time::Happened;
 
@@ -85,7 +86,7 @@ impl Peers {
 
 impl View<'_> {
     pub(crate) fn peers(&self, node: &Node) -> Peers {
-        let timeout = node.profile.persistence() + UNVERIFIABLE_AFTER;
+        let timeout = node.profile.timing(Step::Replicas).threshold + UNVERIFIABLE_AFTER;
         let reachability = match &node.case {
             _ if !node.had_agent(self.now) => Reachability::NoAgent,
             None if node.contact.heard_at().is_some() => Reachability::AgentAnswers,
@@ -178,7 +179,7 @@ impl View<'_> {
     fn reachability_of_silence(&self, node: &Node, case: &Suspicion, rounds: u32) -> Reachability {
         // Each packet voids the earlier rounds, so witnesses need their time again after it.
         let since = node.contact.packet_at().at_least(case.fast_since());
-        let timeout = node.threshold(self.now) + UNVERIFIABLE_AFTER;
+        let timeout = node.threshold(Step::Replicas, self.now) + UNVERIFIABLE_AFTER;
         match node.objections.cut_off() {
             Some(how) => Reachability::Refuted(how),
             None if self.runs_on(node) => Reachability::Unverifiable,

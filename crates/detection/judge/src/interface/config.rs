@@ -28,17 +28,37 @@ pub struct Config {
 /// A detection profile: the trade-off between detection time and the risk of false positives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Profile {
-    /// A failure threshold of 4 s with one verification round per second; p50 detection is about
-    /// 5 s. Replicas leave sooner: see [`Self::for_delay`].
+    /// A failure threshold of 1 s for replicas and of 4 s for the Node. p50 detection is about 3 s and 5 s.
     #[default]
     Default,
-    /// A failure threshold of 1 s with two verification rounds per second; p50 detection is about
-    /// 3 s.
+    /// A failure threshold of 1 s for both steps.
     Fast,
-    /// A failure threshold of 15 s. That exceeds the default Lease renewal interval of 10 s, so a
-    /// node that only its peers have lost normally renews in time. With slower or late renewals it
-    /// can still be marked.
+    /// A failure threshold of 15 s for both steps. That exceeds the default Lease renewal interval of
+    /// 10 s, so a node that only its peers have lost normally renews in time. With slower or late
+    /// renewals it can still be marked.
     Cautious,
+}
+
+/// One of the two marks of a failed node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Its replicas leave their Services. That can be undone, so it need not outwait a transient outage.
+    Replicas,
+    /// Its Node becomes `Ready=Unknown`, which only its kubelet can undo.
+    Node,
+}
+
+/// The waits of one [`Step`]. They are the same at every node mark delay.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Timing {
+    /// The failure threshold: how long a node must be silent, measured from the earliest unanswered probe
+    /// that two hosts confirm.
+    pub threshold: Duration,
+    /// The minimum time between the two Lease reads that a decision compares.
+    pub lease_window: Duration,
+    /// How long a leader waits after its election, a stall, an API outage or a loss of quorum. A whole
+    /// detection fits into it: a probe period, the threshold and two rounds of verification.
+    pub settling: Duration,
 }
 
 /// The error for an unknown profile name.
@@ -58,44 +78,19 @@ impl Config {
             mode_without_requests: None,
         }
     }
-
-    /// The profile that times the first mark of a node without a policy.
-    pub(crate) const fn first_profile(&self) -> Profile {
-        self.profile.for_delay(self.node_mark_delay)
-    }
 }
 
 impl Profile {
     /// Every profile, the fastest first.
     pub const ALL: [Self; 3] = [Self::Fast, Self::Default, Self::Cautious];
 
-    /// Returns the profile that times a node's first mark. With a node mark delay, that is the mark of its
-    /// replicas, which can be undone and so need not outwait a transient outage.
+    /// Returns the waits of a step.
     #[must_use]
-    pub const fn for_delay(self, node_mark_delay: Duration) -> Self {
-        match self {
-            Self::Default if !node_mark_delay.is_zero() => Self::Fast,
-            other => other,
-        }
-    }
-
-    /// Returns the failure threshold: how long a node must be silent, measured from the earliest
-    /// unanswered probe that two hosts confirm.
-    #[must_use]
-    pub const fn persistence(self) -> Duration {
-        match self {
-            Self::Default => constants::PERSISTENCE_DEFAULT,
-            Self::Fast => constants::PERSISTENCE_FAST,
-            Self::Cautious => constants::PERSISTENCE_CAUTIOUS,
-        }
-    }
-
-    /// Returns the minimum time between the two Lease reads that a decision compares.
-    #[must_use]
-    pub fn lease_watched(self) -> Duration {
-        match self {
-            Self::Default | Self::Fast => self.persistence() / constants::LEASE_WATCHED_DIVISOR,
-            Self::Cautious => constants::LEASE_WATCHED_CAUTIOUS,
+    pub const fn timing(self, step: Step) -> Timing {
+        match (self, step) {
+            (Self::Fast, _) | (Self::Default, Step::Replicas) => constants::TIMING_FAST,
+            (Self::Default, Step::Node) => constants::TIMING_DEFAULT_NODE,
+            (Self::Cautious, _) => constants::TIMING_CAUTIOUS,
         }
     }
 
@@ -103,16 +98,9 @@ impl Profile {
     #[must_use]
     pub const fn round_interval(self) -> Duration {
         match self {
-            Self::Default | Self::Cautious => constants::ROUND_INTERVAL,
-            Self::Fast => constants::ROUND_INTERVAL_FAST,
+            Self::Default | Self::Fast => constants::ROUND_INTERVAL,
+            Self::Cautious => constants::ROUND_INTERVAL_CAUTIOUS,
         }
-    }
-
-    /// Returns one detection interval, from the first missed probe to a decision. A new leader
-    /// waits this long before it marks a node.
-    #[must_use]
-    pub fn detection(self) -> Duration {
-        self.persistence() + self.round_interval() * constants::ROUNDS_MIN + constants::PROBE_PERIOD
     }
 
     /// The profile's name in configuration and metrics.

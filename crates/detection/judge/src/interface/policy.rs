@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::constants::DEFAULT_NODE_MARK_DELAY;
 use crate::interface::config::{Percent, Profile};
 use crate::interface::mode::Mode;
 
@@ -44,13 +45,13 @@ pub enum Limit {
 }
 
 impl Policy {
-    /// Creates a policy without a node mark delay or a limit on marked nodes.
+    /// Creates a policy with the default node mark delay, and without a limit on marked nodes.
     #[must_use]
     pub const fn new(mode: Mode, profile: Profile) -> Self {
         Self {
             mode,
             profile,
-            node_mark_delay: Duration::ZERO,
+            node_mark_delay: DEFAULT_NODE_MARK_DELAY,
             pools: Vec::new(),
         }
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use swimlet_protocol::{Moment, NodeName};
 
-use crate::interface::config::Profile;
+use crate::interface::config::{Profile, Step};
 
 /// The longest silence that counts as a transient outage. The in-tree controller also detects
 /// longer ones (its grace period was 40 s, and is 50 s since 1.32), so they do not help in choosing
@@ -21,7 +21,7 @@ pub struct Silences {
     /// The number of transient outages.
     pub healed: u64,
     /// For each profile, in the order of [`Profile::ALL`], the number of outages that reached its
-    /// failure threshold. In that profile each would have been marked, or nearly.
+    /// failure threshold for a Node. Without a delay, each would have marked the Node, or nearly.
     pub as_long_as: [u64; Profile::ALL.len()],
     /// The duration and node of the longest transient outage.
     pub longest: Option<(Duration, NodeName)>,
@@ -43,7 +43,7 @@ impl Silences {
         }
         self.healed += 1;
         for (count, profile) in self.as_long_as.iter_mut().zip(Profile::ALL) {
-            *count += u64::from(silent >= profile.persistence());
+            *count += u64::from(silent >= profile.timing(Step::Node).threshold);
         }
         if self.longest.as_ref().is_none_or(|(most, _)| silent > *most) {
             self.longest = Some((silent, node.clone()));

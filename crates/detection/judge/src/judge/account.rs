@@ -5,7 +5,7 @@ use std::time::Duration;
 use swimlet_protocol::NodeName;
 
 use super::Judge;
-use super::gate::Gate;
+use super::gate::{Gate, next_step};
 use crate::constants::{IN_TREE_GRACE, ROUNDS_MIN};
 use crate::evidence::self_checks::ProofStatus;
 use crate::evidence::state::{Node, WriteState};
@@ -105,7 +105,9 @@ impl Judge {
             Gate::AwaitQuorum => Awaits::Release(Rule::BrakeMinority),
             Gate::Delay => Awaits::Delay,
             Gate::AwaitRenewal => Awaits::Objection,
-            Gate::Wait if !self.may_write(node, facts, Some(mark)) => Awaits::Leader,
+            Gate::Wait if !self.may_write(node, facts, Some(mark), next_step(node)) => {
+                Awaits::Leader
+            }
             Gate::Wait if holds::chance_to_object(facts, mark) != ChanceToObject::Given => {
                 Awaits::Objection
             }

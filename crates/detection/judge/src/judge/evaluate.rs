@@ -13,6 +13,7 @@ use crate::constants::{
 use crate::evidence::nodes::Slot;
 use crate::evidence::state::Node;
 use crate::facts::Facts;
+use crate::interface::config::Step;
 use crate::interface::table::{Agent, Port};
 use crate::interface::verdict::Verdict;
 use crate::rules::{self, Basis, Ruling};
@@ -140,7 +141,7 @@ impl Judge {
         } else if (2..=LEASE_READS_MAX).contains(&self.census.failed_recently) {
             // One renewal weakens the evidence against all nodes that failed together. With more of
             // them, the read before each mark is enough to find one.
-            Some(node.profile.lease_watched())
+            Some(node.profile.timing(Step::Replicas).lease_window)
         } else {
             Some(ONCE)
         };

@@ -7,6 +7,7 @@ use crate::evidence::state::Node;
 use crate::evidence::suspicion::Suspicion;
 use crate::evidence::world::Host;
 use crate::facts::{Facts, Peers};
+use crate::interface::config::Step;
 use crate::interface::evidence::{Evidence, Witness};
 use crate::interface::explain::{Accusation, Explanation, Found, OwnWord, Word};
 use crate::interface::standing::Standing;
@@ -26,10 +27,10 @@ impl Judge {
             seen: node.seen.clone(),
             found: ruling.map(|ruling| self.found(node, &facts, ruling)),
             withheld: ruling.and_then(|ruling| self.withheld_by(node, &facts, ruling)),
-            may_write: self.may_write(node, &facts, ruling),
+            may_write: self.may_write(node, &facts, ruling, Step::Replicas),
             is_confirmed_unreachable: self.confirms_silent_host(node, &facts, ruling),
             pod_order: node.pod_order,
-            node_threshold: self.node_threshold(node),
+            node_threshold: node.threshold(Step::Node, self.now),
             accusers: self.accusations(node),
             words: self.verifier_results(node),
             heartbeat: node.heartbeats.last_heartbeat(),

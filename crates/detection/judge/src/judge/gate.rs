@@ -9,6 +9,7 @@ use crate::constants::{IN_TREE_GRACE, RENEWAL_SEEN_WITHIN};
 use crate::evidence::state::{Node, Write, WriteState};
 use crate::facts::view::Awaited;
 use crate::facts::{Disruptions, Facts, Limits, Reachability};
+use crate::interface::config::Step;
 use crate::interface::table::Agent;
 use crate::interface::verdict::{Rule, Verdict};
 use crate::rules::holds::{self, ChanceToObject, Quorum};
@@ -18,7 +19,7 @@ use crate::time::{Happened, latest};
 /// What must happen before a failed node is marked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Gate {
-    /// Nothing: the node can be marked. While its node mark delay lasts, only its replicas are.
+    /// Nothing: the node can be marked. Only its replicas are, unless the Node is due too.
     Open,
     /// A wait has not ended yet.
     Wait,
@@ -43,20 +44,26 @@ impl Judge {
         if !node.can_become_unknown() {
             return Gate::Unchanged;
         }
-        if !may_decide(self.now, node, facts, mark) || !self.may_write(node, facts, Some(mark)) {
+        let step = next_step(node);
+        if !may_decide(self.now, node, facts, mark)
+            || !self.may_write(node, facts, Some(mark), Step::Replicas)
+        {
             return Gate::Wait;
         }
         let limits = self.view().limits(node, mark.silence.began());
         if let Some(rule) = self.suppressed_by(node, facts, &limits, mark) {
             return Gate::Suppress(rule);
         }
-        if node.marks.is_marking_pods() && self.node_mark_in(node, facts, mark).is_some() {
+        if step == Step::Node && self.delay_for(node, facts, mark).is_some() {
             return Gate::Delay;
+        }
+        if !self.may_write(node, facts, Some(mark), step) {
+            return Gate::Wait;
         }
         if holds::quorum(facts, &limits, mark) == Quorum::Unconfirmed {
             return Gate::AwaitQuorum;
         }
-        let watched = node.profile.lease_watched();
+        let watched = node.profile.timing(step).lease_window;
         match holds::chance_to_object(facts, mark) {
             ChanceToObject::AwaitsEcho => Gate::Wait,
             ChanceToObject::AwaitsRenewal => Gate::AwaitRenewal,
@@ -92,7 +99,7 @@ impl Judge {
             return Some(Rule::Overtaken);
         };
         let is_overtaken = !node.can_become_unknown()
-            || !self.may_write(node, facts, ruling)
+            || !self.may_write(node, facts, ruling, Step::Replicas)
             || holds::chance_to_object(facts, mark) != ChanceToObject::Given;
         self.suppressed_by(
             node,
@@ -122,19 +129,35 @@ impl Judge {
         })
     }
 
-    /// Whether this process leads, and its view is current enough to mark the node.
-    pub(super) fn may_write(&self, node: &Node, facts: &Facts, ruling: Option<Ruling>) -> bool {
-        let is_recent = |at: Option<Moment>| at.is_younger(self.now, node.profile.detection());
+    /// Whether this process leads, and its view is current enough for this step.
+    pub(super) fn may_write(
+        &self,
+        node: &Node,
+        facts: &Facts,
+        ruling: Option<Ruling>,
+        step: Step,
+    ) -> bool {
+        let settling = node.profile.timing(step).settling;
+        let is_recent = |at: Option<Moment>| at.is_younger(self.now, settling);
         let disrupted_at = latest([self.leadership.elected_at(), self.api.recovered_at()]);
         let recent = Disruptions {
             stall: is_recent(latest([self.resumed_at, node.resumed_at()])),
             election_or_outage: is_recent(disrupted_at),
-            node_explains_it: explains_disruption(self.now, node),
+            node_explains_it: explains_disruption(self.now, node, step),
             lost_quorum: is_recent(self.breakers.quorum_regained_at()),
         };
         self.leadership.is_leader()
             && self.api.is_current()
             && !holds::stale_view(facts, recent, ruling)
+    }
+}
+
+/// The step whose waits apply to the node's next decision.
+pub(super) fn next_step(node: &Node) -> Step {
+    if node.marks.is_marking_pods() {
+        Step::Node
+    } else {
+        Step::Replicas
     }
 }
 

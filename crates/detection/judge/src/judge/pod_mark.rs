@@ -12,6 +12,7 @@ use crate::constants::PROBE_PERIOD;
 use crate::evidence::nodes::Slot;
 use crate::evidence::state::{Node, PodMark, Write};
 use crate::facts::Facts;
+use crate::interface::config::Step;
 use crate::interface::verdict::Verdict::{AgentMissing, Alive, HeartbeatSilent, Unreachable};
 use crate::interface::waiting_pods::{WAITING_POD_DELAY, WaitingPod};
 use crate::rules::{self, Ruling, holds};
@@ -25,33 +26,44 @@ impl Judge {
         self.waiting_pods.on(node).filter(|_| is_shorter)
     }
 
-    /// Returns what remains of the node's delay for this mark, if anything.
+    /// Returns about how long the Node must still wait, if a decision may mark only its replicas.
     pub(super) fn node_mark_in(
         &self,
         node: &Node,
         facts: &Facts,
         mark: Ruling,
     ) -> Option<Duration> {
+        let (first, second) = (
+            node.profile.timing(Step::Replicas),
+            node.profile.timing(Step::Node),
+        );
+        let is_settled = self.may_write(node, facts, Some(mark), Step::Node);
+        let is_read = (node.heartbeats).has_fresh_read(self.now, second.lease_window);
+        // The first step's waits have passed, so at most the differences remain.
+        let waits = [
+            self.delay_for(node, facts, mark),
+            (!is_settled).then(|| second.settling.saturating_sub(first.settling)),
+            (!is_read).then(|| second.lease_window.saturating_sub(first.lease_window)),
+        ];
+        waits.into_iter().flatten().max()
+    }
+
+    /// Returns what remains of the node's delay for this mark, if anything.
+    pub(super) fn delay_for(&self, node: &Node, facts: &Facts, mark: Ruling) -> Option<Duration> {
         let mut delay = self.node_mark_delay(node);
+        let threshold = node.threshold(Step::Node, self.now);
         // Its kubelet has ended its pods, so the host's return would not bring them back.
         if mark.verdict == Unreachable && rules::announced_shutdown(facts) {
-            delay = delay.min(self.node_threshold(node));
+            delay = delay.min(threshold);
         }
         // A process pause restarts the evidence. If it restarted the delay too, frequent ones would prevent the mark.
         if let Some(pods) = node.marks.pods()
             && (pods.decision.verdict, mark.verdict) == (Unreachable, Unreachable)
         {
             let served = mark.silence.began().since(delay_began(node, pods));
-            delay = delay.min(delay.saturating_sub(served).max(self.node_threshold(node)));
+            delay = delay.min(delay.saturating_sub(served).max(threshold));
         }
         holds::node_mark_delay(facts, mark, delay)
-    }
-
-    /// The failure threshold for what cannot be undone. A delay does not shorten it.
-    pub(super) fn node_threshold(&self, node: &Node) -> Duration {
-        let policy = node.policy.as_ref();
-        let profile = policy.map_or(self.config.profile, |own| own.profile);
-        node.threshold_in(profile, self.now)
     }
 
     fn configured_delay(&self, node: &Node) -> Duration {
@@ -59,17 +71,20 @@ impl Judge {
         policy.map_or(self.config.node_mark_delay, |own| own.node_mark_delay)
     }
 
-    fn node_mark_delay(&self, node: &Node) -> Duration {
-        let (configured, threshold) = (self.configured_delay(node), self.node_threshold(node));
-        if node.is_proven_off() {
-            Duration::ZERO
-        } else if self.waiting_pod(node.name()).is_some() {
-            WAITING_POD_DELAY
-        } else if threshold > node.threshold(self.now) {
-            configured.max(threshold)
-        } else {
-            configured
+    /// The delay that the settings or one of its pods give the node.
+    pub(super) fn requested_delay(&self, node: &Node) -> Duration {
+        match self.waiting_pod(node.name()) {
+            Some(_) => WAITING_POD_DELAY,
+            None => self.configured_delay(node),
         }
+    }
+
+    /// No setting shortens the Node's threshold. A machine that is off has no transient outage to outwait.
+    fn node_mark_delay(&self, node: &Node) -> Duration {
+        if node.is_proven_off() {
+            return Duration::ZERO;
+        }
+        (self.requested_delay(node)).max(node.threshold(Step::Node, self.now))
     }
 
     pub(super) fn delay_left(&self, node: &Node, mark: PodMark) -> Duration {

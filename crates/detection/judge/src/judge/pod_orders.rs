@@ -16,6 +16,7 @@ use crate::constants::{IN_TREE_REASON, SPARED_FOR};
 use crate::evidence::nodes::Slot;
 use crate::evidence::state::{Node, Restore};
 use crate::facts::Facts;
+use crate::interface::config::Step;
 use crate::interface::output::{Output, PodOrder};
 use crate::interface::verdict::Verdict;
 use crate::rules::Ruling;
@@ -91,7 +92,7 @@ impl Judge {
         };
         let ready = node.seen.ready.as_ref();
         ruling.is_some_and(|ruling| ruling.is_due && ruling.verdict == Verdict::Unreachable)
-            && self.may_write(node, facts, ruling)
+            && self.may_write(node, facts, ruling, Step::Replicas)
             && (ready.is_some_and(|ready| ready.reason == IN_TREE_REASON) || !is_restricted())
     }
 

@@ -22,9 +22,7 @@ impl Judge {
             return;
         }
         let mode_changed = old.map(|old| old.mode) != new.map(|new| new.mode);
-        node.profile = new.map_or(self.config.first_profile(), |new| {
-            new.profile.for_delay(new.node_mark_delay)
-        });
+        node.profile = new.map_or(self.config.profile, |new| new.profile);
         node.policy = policy.map(Box::new);
         for pool in node.pools() {
             self.breakers.pools.register(pool);

@@ -182,9 +182,8 @@ fn a_new_leader_waits_for_the_default_lease_of_a_host_that_has_long_been_silent(
 fn a_short_delay_does_not_mark_the_node_before_its_failure_threshold() {
     let mut scene = crash();
     scene.judge.config.node_mark_delay = secs(1);
-    scene.node_mut().profile = scene.judge.config.first_profile();
     (scene.facts.threshold, scene.facts.peers.silence) = (secs(1), lasting(2));
-    let left = (scene.judge).node_mark_in(scene.node(), &scene.facts, scene.ruling());
+    let left = (scene.judge).delay_for(scene.node(), &scene.facts, scene.ruling());
     assert_eq!(left, Some(secs(2)));
 }
 

@@ -51,7 +51,7 @@ impl Judge {
         self.world.discard_tls_answers(&seen);
         self.world.add_sockets(&seen);
         let name = seen.node.name.clone();
-        let node = Node::new(self.now, seen, contact, self.config.first_profile());
+        let node = Node::new(self.now, seen, contact, self.config.profile);
         let slot = self.world.nodes.insert(node);
         if let Some(pod) = self.requester.take_unplaced(&name) {
             self.on_agent_pod(name, Some(pod));

@@ -101,7 +101,7 @@ fn hold_or_pause(limits: &Limits) -> Option<Rule> {
     hold.or(limits.is_paused.then_some(Rule::Paused))
 }
 
-/// Keeps a leader from marking on what it missed: it waits one detection interval after a stall, an
+/// Keeps a leader from marking on what it missed: each step waits its settling time after a stall, an
 /// election, an API outage or a loss of quorum. A silent kubelet, or a mark that needs no quorum, skips
 /// the last of these waits, so that a flapping quorum cannot postpone it for ever.
 pub(crate) fn stale_view(facts: &Facts, recent: Disruptions, ruling: Option<Ruling>) -> bool {

@@ -1,7 +1,7 @@
 //! Leader changes, API outages, operator pauses and holds.
 
 use swimlet_judge::{
-    ApiHealth, Brake, Input, Notice, Profile, ReadyStatus, Rule, StepDownReason, Verdict,
+    ApiHealth, Brake, Input, Notice, Profile, ReadyStatus, Rule, Step, StepDownReason, Verdict,
     WatchHealth,
 };
 use swimlet_protocol::Role;
@@ -30,8 +30,14 @@ fn a_new_leader_marks_an_earlier_crash_after_one_detection_interval() {
     cluster.feed(Input::Leadership(true));
     cluster.run_until(secs(30), |cluster| !cluster.marks("n3").is_empty());
     let took = cluster.marked_after("n3", elected_at).unwrap();
-    assert!(took >= Profile::Default.detection(), "{took:?}");
-    assert!(took <= Profile::Default.detection() + secs(2), "{took:?}");
+    assert!(
+        took >= Profile::Default.timing(Step::Node).settling,
+        "{took:?}"
+    );
+    assert!(
+        took <= Profile::Default.timing(Step::Node).settling + secs(2),
+        "{took:?}"
+    );
 }
 
 #[test]
@@ -70,7 +76,7 @@ fn only_the_nodes_that_crashed_in_an_api_outage_are_marked_after_it() {
         cluster
             .writes
             .iter()
-            .all(|(at, ..)| at.since(recovered_at) >= Profile::Default.detection())
+            .all(|(at, ..)| at.since(recovered_at) >= Profile::Default.timing(Step::Node).settling)
     );
     cluster.run(secs(120));
     assert_eq!(cluster.writes.len(), 5);

@@ -1,6 +1,6 @@
 //! Policies: a profile for each pool, changes during a case, and the limit on marked nodes.
 
-use swimlet_judge::{Input, Limit, Mode, Percent, Policy, Profile, Rule, Verdict};
+use swimlet_judge::{Input, Limit, Mode, Percent, Policy, Profile, Rule, Step, Verdict};
 
 use super::fake_cluster::{FakeCluster, secs};
 
@@ -30,8 +30,8 @@ fn a_new_leader_waits_one_detection_of_each_nodes_profile() {
     cluster.feed(Input::Leadership(true));
     cluster.run(secs(30));
     let took = |name| cluster.marked_after(name, elected).unwrap();
-    assert!(took("n10") < Profile::Default.detection());
-    assert!(took("n11") >= Profile::Cautious.detection());
+    assert!(took("n10") < Profile::Default.timing(Step::Node).settling);
+    assert!(took("n11") >= Profile::Cautious.timing(Step::Node).settling);
 }
 
 #[test]

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use swimlet_judge::{
-    Finding, GRADED_WITHIN, IN_TREE_GRACE, Input, LATE_LOOK, LATE_MAX, PERSISTENCE_CAUTIOUS,
-    Profile, ReadyStatus, Rule, Verdict,
+    Finding, GRADED_WITHIN, IN_TREE_GRACE, Input, LATE_LOOK, LATE_MAX, Profile, ReadyStatus, Rule,
+    Step, Verdict,
 };
 use swimlet_protocol::{AgentAnswer, Answer, Bounded, PortAnswer, Role, Verified};
 
@@ -64,7 +64,7 @@ fn a_threshold_that_expires_during_a_pause_causes_no_mark() {
             cluster.verifier_latency = millis(400);
             cluster.host("n3").side = 1;
             let silent = profile.round_interval() * 2 + secs(1);
-            let silent = silent.min(profile.persistence() + millis(500));
+            let silent = silent.min(profile.timing(Step::Node).threshold + millis(500));
             cluster.run(silent);
             assert!(cluster.decided_marks().is_empty(), "{profile:?}: too early");
             cluster.host("n3").side = 0;
@@ -100,13 +100,13 @@ fn a_dead_node_is_marked_one_detection_interval_after_a_pause() {
         for signal in ALL_SIGNALS {
             let mut cluster = FakeCluster::of(12, &["a", "b", "c"], profile);
             cluster.kill("n3");
-            cluster.run(profile.persistence().min(secs(3)));
+            cluster.run(profile.timing(Step::Node).threshold.min(secs(3)));
             assert!(cluster.decided_marks().is_empty());
             cluster.pause(secs(6), signal);
             let resumed = cluster.now;
             cluster.run_until(secs(60), |cluster| !cluster.marks("n3").is_empty());
             let took = cluster.marked_after("n3", resumed).unwrap();
-            let detection = profile.detection();
+            let detection = profile.timing(Step::Node).settling;
             assert!(
                 (detection..=detection + millis(500)).contains(&took),
                 "{profile:?}, {signal:?}: {took:?}"
@@ -130,7 +130,7 @@ fn a_dropped_sign_of_life_restarts_only_the_evidence_against_its_node() {
         .handle(dropped_at, Input::SignOfLifeDropped(key(Role::Agent, "n3")));
     cluster.run_until(secs(60), |cluster| !cluster.marks("n3").is_empty());
     assert_eq!(cluster.decided_marks(), ["n4", "n3"]);
-    let detection = Profile::Default.detection();
+    let detection = Profile::Default.timing(Step::Node).settling;
     assert!(cluster.marked_after("n4", dropped_at).unwrap() < secs(3));
     assert!(cluster.marked_after("n3", dropped_at).unwrap() >= detection);
     let (_, decision) = cluster.decisions.last().unwrap();
@@ -272,7 +272,7 @@ fn a_heartbeat_before_a_pause_still_refutes_the_evidence() {
         cluster.report_status("n3", ReadyStatus::True);
         cluster.run(millis(500));
         cluster.pause(secs(6), signal);
-        cluster.run(Profile::Default.detection() + secs(5));
+        cluster.run(Profile::Default.timing(Step::Node).settling + secs(5));
         assert_eq!(cluster.decided_marks(), [""; 0], "{signal:?}");
         assert_eq!(cluster.verdict("n3"), Verdict::MeshCutOff, "{signal:?}");
         // The node is marked if no further heartbeat arrives.
@@ -344,7 +344,9 @@ fn a_contact_within_the_longest_failure_threshold_is_a_sign_of_life() {
         index: 0,
         subject,
         agent: AgentAnswer::Silent,
-        agent_reached_ms: Some(PERSISTENCE_CAUTIOUS.as_millis() as u32 - 1),
+        agent_reached_ms: Some(
+            Profile::Cautious.timing(Step::Node).threshold.as_millis() as u32 - 1,
+        ),
         port: PortAnswer::Silent,
         port_baseline: true,
     };

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::Serialize;
 use swimlet_api::v1;
 use swimlet_api::v1::history::{FAILURE_MS, History, Totals};
-use swimlet_judge::{DEFAULT_NODE_MARK_DELAY, Profile};
+use swimlet_judge::{DEFAULT_NODE_MARK_DELAY, Profile, Step};
 
 use crate::backstop::{self, Backstop};
 use crate::enforcement::{all_are_enforced, policy_delays, shortest_delay};
@@ -100,7 +100,8 @@ pub(crate) fn recommended_setting(
 ) -> Option<(String, String)> {
     let longest = Duration::from_millis(week.longest_brief_ms);
     let avoids_marks = |status: &v1::Status| {
-        let threshold = status.profile.parse().map(Profile::persistence);
+        let profile = status.profile.parse::<Profile>();
+        let threshold = profile.map(|profile| profile.timing(Step::Node).threshold);
         longest < shortest_delay(status)
             || (status.policies.is_empty() && longest < threshold.unwrap_or_default())
     };

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use swimlet_api::v1::connections::CLOSED_WITHIN;
 use swimlet_cluster::{Hold, WAITING_POD_DELAY};
 use swimlet_fence::FENCER_LEASE as FENCER;
-use swimlet_judge::{ECHO_FLOOR, PROBE_PERIOD, Profile, WITNESSES_MIN};
+use swimlet_judge::{ECHO_FLOOR, PROBE_PERIOD, Profile, Step, Timing, WITNESSES_MIN};
 use swimlet_policy::{Method, MethodType, Mode, is_control_plane, resolve};
 
 use super::settings::{Cleaner, Installation, Settings, State};
@@ -139,8 +139,8 @@ impl<'a> Crash<'a> {
             swimlet_policy::Profile::Cautious => Profile::Cautious,
         };
         let mut delay = policy.node_mark_delay(swimlet.node_mark_delay);
-        let replicas_marked_s = self.detected_s(swimlet, id, profile.for_delay(delay));
-        let silent_s = self.detected_s(swimlet, id, profile);
+        let replicas_marked_s = self.detected_s(swimlet, id, profile.timing(Step::Replicas));
+        let silent_s = self.detected_s(swimlet, id, profile.timing(Step::Node));
         if node_workloads.is_delayed {
             delay = delay.max(WAITING_POD_DELAY);
         }
@@ -229,9 +229,9 @@ impl<'a> Crash<'a> {
             && Hold::among(&node.annotations).is_none_or(|hold| !hold.stands(self.settings.now))
     }
 
-    /// Returns when the judge finds the node unreachable by this profile, unless Kubernetes is sooner.
-    fn detected_s(&self, swimlet: &Installation, id: NodeId, profile: Profile) -> u64 {
-        let threshold = profile.persistence().max(ECHO_FLOOR);
+    /// Returns when the judge finds the node unreachable with these waits, unless Kubernetes is sooner.
+    fn detected_s(&self, swimlet: &Installation, id: NodeId, timing: Timing) -> u64 {
+        let threshold = timing.threshold.max(ECHO_FLOOR);
         let threshold_s = (threshold + PROBE_PERIOD).as_millis().div_ceil(1_000);
         let threshold_s = u64::try_from(threshold_s).unwrap_or(u64::MAX)
             + CONTROL_PLANE_STEP_S * u64::from(self.takes_control_plane_node);

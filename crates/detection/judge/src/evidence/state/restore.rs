@@ -2,7 +2,7 @@
 
 use swimlet_protocol::Moment;
 
-use crate::constants::{RESTORE_AFTER, RESTORE_WITHIN, ROUND_INTERVAL_FAST};
+use crate::constants::{RESTORE_AFTER, RESTORE_WITHIN, ROUND_INTERVAL};
 use crate::interface::output::PodOrder;
 
 /// How far the restore of a node's replicas has come.
@@ -55,9 +55,7 @@ impl Restore {
             Self::AwaitsAnswer { since, .. } if verified_at >= Some(since) => {
                 Self::Answered { at: now }
             }
-            Self::AwaitsAnswer { since, probed_at }
-                if now.since(probed_at) >= ROUND_INTERVAL_FAST =>
-            {
+            Self::AwaitsAnswer { since, probed_at } if now.since(probed_at) >= ROUND_INTERVAL => {
                 probing(since)
             }
             _ => return false,

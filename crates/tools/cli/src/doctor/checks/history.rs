@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use swimlet_api::v1;
-use swimlet_judge::Profile;
+use swimlet_judge::{Profile, Step};
 
-use crate::aggregators::node_mark_delay;
 use crate::doctor::Check;
 use crate::doctor::facts::Facts;
 use crate::enforcement::{all_are_enforced, all_are_observed};
@@ -33,8 +32,7 @@ pub(super) fn profile(facts: &Facts, status: &v1::Status) -> Check {
             facts.namespace
         ));
     }
-    let (_, delay) = node_mark_delay(status).unwrap_or_default();
-    let threshold = |profile: Profile| profile.for_delay(delay).persistence();
+    let threshold = |profile: Profile| profile.timing(Step::Replicas).threshold;
     let current = profile.parse().map(threshold).unwrap_or_default();
     if current <= threshold(Profile::Fast) {
         return Check::ok(
@@ -43,18 +41,13 @@ pub(super) fn profile(facts: &Facts, status: &v1::Status) -> Check {
         );
     }
     let outage = Duration::from_millis(week.longest_brief_ms.max(week.threshold_reached_ms));
-    // Of two profiles with the same threshold, the default is preferred.
-    let ignoring = [Profile::Default, Profile::Fast].into_iter();
-    let ignoring = ignoring.filter(|other| outage < threshold(*other));
-    let finding = match ignoring.min_by_key(|other| threshold(*other)) {
-        // A day has working hours and a night of backups.
-        _ if week.covered_ms < DAY_MS => {
-            "is too little to recommend a profile, check again after a day".to_owned()
-        }
-        Some(fastest) if threshold(fastest) < current => {
-            format!("allows profile {}", fastest.as_str())
-        }
-        _ => "allows no faster profile".to_owned(),
+    // A day has working hours and a night of backups.
+    let finding = if week.covered_ms < DAY_MS {
+        "is too little to recommend a profile, check again after a day"
+    } else if outage < threshold(Profile::Default) {
+        "allows profile default"
+    } else {
+        "allows no faster profile"
     };
     Check::ok(name, format!("{profile}; {covered} of data {finding}"))
 }

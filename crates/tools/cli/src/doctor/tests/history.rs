@@ -11,14 +11,7 @@ fn observed(name: &str, change: impl FnOnce(&mut Facts)) -> Check {
 }
 
 #[test]
-fn the_recommended_profile_would_have_marked_no_transient_outage() {
-    let quiet = observed("profile", |_| {});
-    assert!(quiet.reason.ends_with("allows profile fast"), "{quiet:?}");
-    let near = observed("profile", |facts| {
-        facts.history.days[2].threshold_reached_ms = 1_000
-    });
-    assert_eq!(near.health, Health::Ok);
-    assert!(near.reason.ends_with("no faster profile"), "{near:?}");
+fn a_brief_outage_that_marked_a_node_makes_doctor_advise_the_default_delay() {
     let brief = observed("profile", |facts| {
         facts.history = record(4, &[incident(2, "brief", 6)])
     });
@@ -42,18 +35,21 @@ fn an_empty_short_or_unstored_record_never_advises_enforce() {
 }
 
 #[test]
-fn with_a_delay_the_default_profile_is_already_the_fastest() {
+fn the_advised_profile_would_have_marked_no_replica_at_any_delay() {
     for (profile, reached_ms, words) in [
         ("default", 0, "no profile detects a crash sooner"),
         ("cautious", 0, "allows profile default"),
         ("cautious", 1_000, "allows no faster profile"),
     ] {
-        let check = observed("profile", |facts| {
-            status(facts, 0).settings =
-                serde_json::json!({ "node-mark-delay": { "value": "40s" } });
-            status(facts, 0).profile = profile.to_owned();
-            facts.history.days[2].threshold_reached_ms = reached_ms;
-        });
-        assert!(check.reason.ends_with(words), "{check:?}");
+        for delay in ["0s", "40s"] {
+            let check = observed("profile", |facts| {
+                status(facts, 0).settings =
+                    serde_json::json!({ "node-mark-delay": { "value": delay } });
+                status(facts, 0).profile = profile.to_owned();
+                facts.history.days[2].threshold_reached_ms = reached_ms;
+            });
+            assert_eq!(check.health, Health::Ok);
+            assert!(check.reason.ends_with(words), "{check:?}");
+        }
     }
 }
