@@ -104,7 +104,7 @@ impl Facts {
             },
             missing_proof: None,
             expiry: None,
-            threshold: secs(4),
+            threshold: secs(1),
             status: Some(ReadyStatus::True),
             marked_as: None,
             applied_mark: None,
@@ -120,7 +120,7 @@ impl Facts {
         }
     }
 
-    /// A host whose silence has just reached the failure threshold.
+    /// A host whose silence has just reached the Node's failure threshold, which is the longer one.
     pub(crate) fn crashed() -> Self {
         let mut facts = Self::healthy();
         facts.peers = Peers {

@@ -26,7 +26,8 @@ use crate::tests::{
     SILENCE, at, each_causes, each_prevents, lasting, node, prompt_echo, queued, secs, with,
 };
 use crate::{
-    ApiHealth, Limit, Mode, Policy, Profile, ReadyStatus, Rule, Verdict, WatchHealth, WriteOutcome,
+    ApiHealth, Limit, Mode, Policy, Profile, ReadyStatus, Rule, Step, Verdict, WatchHealth,
+    WriteOutcome,
 };
 
 /// A leader at 100 s, one node with its facts, and the healthy nodes 1 to 4.
@@ -37,14 +38,9 @@ struct Scene {
     facts: Facts,
 }
 
-/// Nothing stands in the way of the node's mark.
+/// Nothing stands in the way of its replicas' mark.
 fn crash() -> Scene {
-    let config = Config {
-        node_mark_delay: Duration::ZERO,
-        ..Config::new(MemberKey(99))
-    };
-    let mut judge = Judge::new(at(0), config);
-    judge.config.node_mark_delay = secs(40);
+    let mut judge = Judge::new(at(0), Config::new(MemberKey(99)));
     judge.leadership.set_leader(at(0), true);
     judge.api.finish_list(at(0));
     judge.api.set_watch(at(0), WatchHealth::Fresh);
@@ -152,7 +148,7 @@ fn a_mark_that_is_due_skips_no_precondition() {
             |scene| scene.node_mut().restart_rounds(at(100)),
             |scene| scene.node_mut().heartbeats.reset_baseline(),
             |scene| scene.facts.kubelet.echo = PodEcho::NotAwaited,
-            |scene| scene.judge.resumed_at = Some(at(95)),
+            |scene| scene.judge.resumed_at = Some(at(98)),
             Scene::decide,
             Scene::mark_pods,
             Scene::step_down,
@@ -182,8 +178,8 @@ fn a_new_leader_waits_for_the_default_lease_of_a_host_that_has_long_been_silent(
 fn a_short_delay_does_not_mark_the_node_before_its_failure_threshold() {
     let mut scene = crash();
     scene.judge.config.node_mark_delay = secs(1);
-    (scene.facts.threshold, scene.facts.peers.silence) = (secs(1), lasting(2));
-    let left = (scene.judge).delay_for(scene.node(), &scene.facts, scene.ruling());
+    scene.facts.peers.silence = lasting(2);
+    let left = (scene.judge).node_mark_in(scene.node(), &scene.facts, scene.ruling());
     assert_eq!(left, Some(secs(2)));
 }
 

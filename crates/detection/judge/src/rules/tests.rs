@@ -19,13 +19,16 @@ fn weak() -> Facts {
 #[test]
 fn unreachable_needs_witnesses_for_the_whole_threshold() {
     each_prevents(
-        &Facts::crashed(),
+        &with(&Facts::crashed(), |facts| facts.peers.silence = lasting(1)),
         is_marked,
         &[
             |facts| facts.peers.reachability = Reachability::SilentWithHeartbeat,
             |facts| facts.peers.reachability = Reachability::Unverifiable,
             |facts| facts.peers.is_witnessed = false,
-            |facts| facts.peers.silence = since(97),
+            |facts| {
+                facts.peers.silence =
+                    Silence::between(at(99) + std::time::Duration::from_millis(1), at(100))
+            },
             |facts| facts.turn_off(Off::Unreachable),
         ],
     );

@@ -27,9 +27,9 @@ fn no_node_is_silent_without_a_verifiers_answer() {
         Reachability::NoAgent
     );
     assert_eq!(reachability(Node::set_unheard), Reachability::TooEarly);
-    assert_eq!(reachability(|node| node.miss(92)), Reachability::TooEarly);
+    assert_eq!(reachability(|node| node.miss(95)), Reachability::TooEarly);
     assert_eq!(
-        reachability(|node| node.miss(91)),
+        reachability(|node| node.miss(94)),
         Reachability::Unverifiable
     );
     let mut scene = Scene::new(|node| node.contact.leave(at(91)));

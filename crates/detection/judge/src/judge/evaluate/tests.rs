@@ -4,7 +4,7 @@ use swimlet_protocol::MemberKey;
 
 use super::*;
 use crate::Config;
-use crate::tests::{at, node, secs};
+use crate::tests::{at, node};
 
 /// A leader at 100 s, and one node with its facts.
 #[derive(Clone)]
@@ -40,11 +40,12 @@ impl Scene {
 
 #[test]
 fn a_suspects_lease_is_read_repeatedly_only_if_a_renewal_would_matter() {
+    let window = Duration::from_millis(500);
     for (facts, failed, interval) in [
         (Facts::healthy(), 1, LEASE_READ_INTERVAL),
         (Facts::crashed(), 1, ONCE),
-        (Facts::crashed(), 2, secs(2)),
-        (Facts::crashed(), LEASE_READS_MAX, secs(2)),
+        (Facts::crashed(), 2, window),
+        (Facts::crashed(), LEASE_READS_MAX, window),
         (Facts::crashed(), LEASE_READS_MAX + 1, ONCE),
     ] {
         let mut scene = Scene::new(facts);

@@ -50,6 +50,8 @@ fn only_a_follower_with_witnesses_and_a_quorum_reports_a_silent_host() {
 #[test]
 fn a_host_explains_an_election_once_it_was_verified_for_the_threshold() {
     let scene = with(&crashed_aggregator(), flag);
-    assert!(!explains_disruption(at(99), scene.node()));
-    assert!(explains_disruption(at(100), scene.node()));
+    for (step, time) in [(Step::Replicas, 97), (Step::Node, 100)] {
+        assert!(!explains_disruption(at(time - 1), scene.node(), step));
+        assert!(explains_disruption(at(time), scene.node(), step));
+    }
 }

@@ -3,7 +3,7 @@
 use swimlet_protocol::SUBJECTS_MAX;
 
 use super::*;
-use crate::constants::{ADDRESSES_MAX, DIRECT_CHECK_INTERVAL};
+use crate::constants::{ADDRESSES_MAX, DIRECT_CHECK_INTERVAL, ROUND_INTERVAL};
 use crate::tests::{TLS, check};
 
 fn start_round(scene: &mut Scene) {
@@ -38,7 +38,10 @@ fn a_direct_check_that_finds_silence_resumes_the_full_rate_with_a_new_lease_base
     let node = &mut nodes[scene.slot];
     assert_eq!(node.heartbeats.fingerprint(), Some(1));
     rounds.record(at(110), node, &request, check(&SILENCE));
-    assert_eq!(node.open_case(at(110)).next_round_at(), at(111));
+    assert_eq!(
+        node.open_case(at(110)).next_round_at(),
+        at(110) + ROUND_INTERVAL
+    );
     assert_eq!(node.heartbeats.fingerprint(), None);
 }
 
