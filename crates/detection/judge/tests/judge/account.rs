@@ -2,14 +2,12 @@
 
 use swimlet_judge::{Account, Awaits, Cause, Done, Health, Input, Mode, Profile, Rule, Verdict};
 
-use super::delay::{after_a_crash, delayed};
+use super::delay::after_a_crash;
 use super::fake_cluster::{AgentState, FakeCluster, Kubelet, node_name, secs};
 use super::pod_orders::marked_by_another;
 
 fn healthy() -> FakeCluster {
-    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
-    cluster.set_policy("n3", Some(delayed(Mode::Enforce)));
-    cluster
+    FakeCluster::of(12, &["a", "b", "c"], Profile::Default)
 }
 
 fn account(cluster: &FakeCluster) -> Account {
@@ -35,7 +33,7 @@ fn a_crash_is_told_step_by_step() {
     let told = account(&cluster);
     assert!(told.began.unwrap().since(failed_at) < secs(2), "{told:?}");
     cluster.run(secs(50));
-    let marked_at = failed_at + cluster.marked_after("n3", failed_at).unwrap();
+    let marked_at = failed_at + cluster.node_marked_after("n3", failed_at).unwrap();
     let until = told.until.unwrap();
     assert!(
         until <= marked_at && marked_at.since(until) < secs(2),

@@ -144,7 +144,7 @@ proptest! {
     /// Also checks that no sequence of inputs makes the judge panic.
     #[test]
     fn a_host_that_answers_is_never_unreachable(events in events()) {
-        let mut cluster = FakeCluster::of(8, &["a", "b"], Profile::Fast);
+        let mut cluster = FakeCluster::of(8, &["a", "b"], Profile::Default);
         for event in events {
             inject(&mut cluster, event);
             cluster.run(std::time::Duration::from_millis(u64::from(event.other) * 200));

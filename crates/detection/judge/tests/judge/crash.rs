@@ -1,16 +1,23 @@
 //! Crashed nodes are marked in time and with the right evidence.
 
-use swimlet_judge::{Input, LeaseRead, Profile, Rule, Verdict};
-use swimlet_protocol::{Moment, Role};
+use std::time::Duration;
 
-use super::fake_cluster::{AgentState, FakeCluster, key, millis, node_name, secs};
+use swimlet_judge::{
+    DEFAULT_NODE_MARK_DELAY, HEARD_WITHIN, Input, LeaseRead, Profile, Rule, Step, Verdict,
+};
+use swimlet_protocol::Moment;
 
-/// Kills one node and returns the time until it is marked, in ms.
+use super::fake_cluster::Mark::{Node, Replicas};
+use super::fake_cluster::{
+    AgentState, FakeCluster, NODE_FOLLOWS, REPLICAS_LEAVE, millis, node_name, secs,
+};
+
+/// Kills one node and returns the time until its next mark, in ms.
 fn crash(cluster: &mut FakeCluster, name: &str) -> u128 {
-    let failed_at = cluster.now;
+    let (failed_at, before) = (cluster.now, cluster.marks(name).len());
     cluster.kill(name);
-    cluster.run_until(secs(60), |cluster| !cluster.marks(name).is_empty());
-    cluster.marked_after(name, failed_at).unwrap().as_millis()
+    cluster.run_until(secs(60), |cluster| cluster.marks(name).len() > before);
+    cluster.now.since(failed_at).as_millis()
 }
 
 #[test]
@@ -23,11 +30,11 @@ fn the_fast_and_cautious_profiles_mark_within_their_time_bounds() {
     assert!((15_000..=18_000).contains(&took), "cautious: {took} ms");
 }
 
-/// The threshold of `fast` is too short to hide a wait for the next regular tick.
+/// The first step's threshold is too short to hide a wait for the next regular tick.
 #[test]
 fn rounds_and_decisions_do_not_wait_for_the_next_regular_tick() {
     for latency in [20, 40, 60, 80] {
-        let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
+        let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
         cluster.verifier_latency = millis(latency);
         cluster.kill("n5");
         let before = cluster.judge.stats().rounds;
@@ -35,7 +42,7 @@ fn rounds_and_decisions_do_not_wait_for_the_next_regular_tick() {
             cluster.run_until(secs(60), |it| it.judge.stats().rounds == before + round);
             cluster.now
         });
-        assert_eq!(second.since(first), Profile::Fast.round_interval());
+        assert_eq!(second.since(first), Profile::Default.round_interval());
         cluster.run_until(secs(60), |cluster| !cluster.marks("n5").is_empty());
         let (read, _) = cluster.successful_lease_reads.last().unwrap();
         let (decided, _) = cluster.decisions.last().unwrap();
@@ -77,35 +84,36 @@ fn a_follower_does_not_wake_for_rounds() {
 }
 
 #[test]
-fn a_decision_carries_its_evidence() {
+fn each_decision_carries_its_evidence() {
     let mut cluster = FakeCluster::of(20, &["a", "b", "c"], Profile::Default);
     let failed_at = cluster.now;
-    crash(&mut cluster, "n7");
-    let (_, decision) = cluster
-        .decisions
-        .iter()
-        .find(|(_, decision)| decision.verdict.reason().is_some())
-        .unwrap();
-    let evidence = &decision.evidence;
-    assert_eq!(decision.rule, Rule::NoPacketFromHost);
-    assert!(
-        evidence.began >= failed_at,
-        "the evidence began after the crash"
-    );
-    assert!(evidence.stood >= secs(4));
-    assert!(evidence.rounds >= 2);
-    assert!(evidence.witnesses.len() >= evidence.need && evidence.need == 3);
-    assert_eq!(evidence.weakness, None);
-    assert_eq!(evidence.ready, ready_before_mark(&cluster, "n7", decision));
-    let summary = evidence.summary();
-    for part in [
-        "No response",
-        "hosts",
-        "zones",
-        "rounds",
-        "No kubelet heartbeat",
-    ] {
-        assert!(summary.contains(part), "{part:?} in {summary:?}");
+    cluster.kill_and_await_node_mark("n7");
+    let [(_, replicas), (_, node)] = &cluster.decisions[..] else {
+        panic!("{:?}", cluster.decisions);
+    };
+    let threshold = Profile::Default.timing(Step::Replicas).threshold;
+    for (decision, stood) in [(replicas, threshold), (node, DEFAULT_NODE_MARK_DELAY)] {
+        let evidence = &decision.evidence;
+        assert_eq!(decision.rule, Rule::NoPacketFromHost);
+        assert!(
+            evidence.began >= failed_at,
+            "the evidence began after the crash"
+        );
+        assert!(evidence.stood >= stood);
+        assert!(evidence.rounds >= 2);
+        assert!(evidence.witnesses.len() >= evidence.need && evidence.need == 3);
+        assert_eq!(evidence.weakness, None);
+        assert_eq!(evidence.ready, ready_before_mark(&cluster, "n7", decision));
+        let summary = evidence.summary();
+        for part in [
+            "No response",
+            "hosts",
+            "zones",
+            "rounds",
+            "No kubelet heartbeat",
+        ] {
+            assert!(summary.contains(part), "{part:?} in {summary:?}");
+        }
     }
 }
 
@@ -141,60 +149,88 @@ fn a_crash_in_a_two_node_cluster_is_marked_after_heartbeats_stop() {
 #[test]
 fn a_second_crash_after_recovery_is_a_new_episode() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
-    crash(&mut cluster, "n3");
+    cluster.kill_and_await_node_mark("n3");
     cluster.run(secs(30));
     cluster.host("n3").power = true;
     cluster.run_until(secs(30), |cluster| cluster.verdict("n3") == Verdict::Alive);
     cluster.run(secs(40));
-    assert_eq!(cluster.marks("n3").len(), 1);
-    let took = crash_again(&mut cluster, "n3");
-    assert!((4_000..=7_500).contains(&took), "{took} ms");
+    assert_eq!(
+        cluster.marks("n3"),
+        [Replicas(Verdict::Unreachable), Node(Verdict::Unreachable)]
+    );
+    let failed_at = cluster.now;
+    cluster.kill_and_await_node_mark("n3");
+    let replicas = cluster.marked_after("n3", failed_at).unwrap();
+    assert!(REPLICAS_LEAVE.contains(&replicas), "{replicas:?}");
+    let node = cluster.node_marked_after("n3", failed_at).unwrap();
+    assert!(NODE_FOLLOWS.contains(&node), "{node:?}");
     let episodes: std::collections::BTreeSet<u64> = cluster
         .decisions
         .iter()
         .filter(|(_, decision)| decision.verdict == Verdict::Unreachable)
         .map(|(_, decision)| decision.episode)
         .collect();
-    assert_eq!(episodes.len(), 2, "each crash has its own episode");
-}
-
-fn crash_again(cluster: &mut FakeCluster, name: &str) -> u128 {
-    let before = cluster.marks(name).len();
-    let failed_at = cluster.now;
-    cluster.kill(name);
-    cluster.run_until(secs(200), |cluster| cluster.marks(name).len() > before);
-    cluster.marked_after(name, failed_at).unwrap().as_millis()
+    assert_eq!(
+        episodes.len(),
+        4,
+        "each step of each crash has its own number"
+    );
 }
 
 /// Scenario 2: the threshold doubles from the third episode within 30 minutes.
 #[test]
 fn repeated_crashes_double_the_failure_threshold() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
-    let mut took = Vec::new();
-    for _ in 0..4 {
-        took.push(crash_again(&mut cluster, "n3"));
+    for factor in [1, 1, 2, 4, 8] {
+        let threshold = Profile::Default.timing(Step::Replicas).threshold * factor;
+        let took = millis(crash(&mut cluster, "n3") as u64);
+        let stood = cluster.decisions.last().unwrap().1.evidence.stood;
+        assert!(stood >= threshold, "{factor}: {stood:?}");
+        assert!(took < threshold + secs(3), "{factor}: {took:?}");
+        cluster.run(secs(1));
         cluster.host("n3").power = true;
         cluster.run(secs(40));
     }
-    assert!(took[1] < 7_500, "{took:?}");
-    assert!((8_000..12_000).contains(&took[2]), "{took:?}");
-    assert!((16_000..20_000).contains(&took[3]), "{took:?}");
+    assert!(cluster.was_restored("n3") && cluster.node_marks() == 0);
 }
 
-/// Scenario 2: after a brief recovery the evidence is weak, even in `fast`. A node that stays down
-/// is still marked again.
+/// The default delay is longer than any threshold.
+#[test]
+fn without_a_delay_repeated_crashes_double_the_nodes_threshold_too() {
+    let mut cluster = FakeCluster::configured(|config| config.node_mark_delay = Duration::ZERO);
+    for factor in [1, 1, 2, 4] {
+        let threshold = Profile::Default.timing(Step::Node).threshold * factor;
+        let failed_at = cluster.now;
+        cluster.kill_and_await_node_mark("n3");
+        let took = cluster.now.since(failed_at);
+        assert!(
+            (threshold..threshold + secs(3)).contains(&took),
+            "{factor}: {took:?}"
+        );
+        cluster.run(secs(1));
+        cluster.host("n3").power = true;
+        cluster.run(secs(40));
+    }
+}
+
+/// Scenario 2: after a brief recovery the evidence is weak. A node that stays down is still
+/// marked again.
 #[test]
 fn a_flapping_node_is_not_marked_again_at_once() {
-    let mut cluster = FakeCluster::unaskable(12, &["a", "b", "c"], Profile::Fast);
-    cluster.kill("n3");
-    cluster.run_until(secs(15), |cluster| cluster.writes.len() == 1);
+    let mut cluster = FakeCluster::unaskable(12, &["a", "b", "c"], Profile::Default);
+    cluster.kill_and_await_node_mark("n3");
     cluster.host("n3").power = true;
     cluster.run_until(secs(30), |cluster| cluster.is_ready("n3"));
     cluster.run(secs(2));
     cluster.kill("n3");
     cluster.run(secs(18));
-    assert_eq!(cluster.writes.len(), 1, "{:?}", cluster.writes);
-    cluster.run_until(secs(90), |cluster| cluster.writes.len() == 2);
+    assert_eq!(
+        cluster.decided_marks.len(),
+        2,
+        "{:?}",
+        cluster.decided_marks
+    );
+    cluster.run_until(secs(90), |cluster| cluster.node_marks() == 2);
 }
 
 /// Scenario 33: only the kubelet port can be checked, so the evidence is weak.
@@ -209,7 +245,9 @@ fn a_crash_after_a_graceful_leave_is_found_by_direct_checks() {
     cluster.run_until(secs(120), |cluster| !cluster.marks("n2").is_empty());
     let took = cluster.marked_after("n2", failed_at).unwrap();
     assert!(took >= secs(14), "{took:?}");
-    assert_eq!(cluster.writes.len(), 1);
+    cluster.run_until(secs(60), |cluster| cluster.node_marks() == 1);
+    assert!(cluster.now.since(failed_at) >= DEFAULT_NODE_MARK_DELAY);
+    assert_eq!(cluster.marked_nodes(), 1);
 }
 
 #[test]
@@ -223,18 +261,23 @@ fn without_an_agent_the_silence_starts_at_the_kubelets_last_answer() {
     cluster.run_until(secs(60), |cluster| !cluster.marks("n2").is_empty());
     let took = cluster.marked_after("n2", failed_at).unwrap();
     assert!((secs(4)..secs(20)).contains(&took), "{took:?}");
+    cluster.run_until(secs(60), |cluster| cluster.node_marks() == 1);
+    let took = cluster.now.since(failed_at);
+    assert!(took >= DEFAULT_NODE_MARK_DELAY, "{took:?}");
 }
 
 #[test]
 fn the_sweep_finds_a_crash_that_no_observer_reports() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     let failed_at = cluster.now;
+    let (node, age) = (cluster.hosts["n4"].key, Duration::ZERO);
+    cluster.feed(Input::Heard { node, age });
     let host = cluster.host("n4");
     host.power = false;
     host.agent = AgentState::Absent; // No observer probes it.
     cluster.run_until(secs(120), |cluster| !cluster.marks("n4").is_empty());
     let took = cluster.marked_after("n4", failed_at).unwrap();
-    assert!(took >= secs(25), "{took:?}");
+    assert!(took >= HEARD_WITHIN, "{took:?}");
 }
 
 #[test]
@@ -242,23 +285,26 @@ fn frozen_verifiers_delay_a_mark_only_briefly() {
     let mut cluster = FakeCluster::of(20, &["a", "b", "c"], Profile::Default);
     cluster.update_hosts([1, 2, 4, 8], |host| host.frozen_verifier = true);
     let took = crash(&mut cluster, "n7");
-    assert!(took <= 8_000, "{took} ms");
-    cluster.run(secs(30));
-    assert_eq!(cluster.writes.len(), 1);
+    assert!(took <= 6_000, "{took} ms");
+    cluster.run(secs(70));
+    assert_eq!(
+        cluster.marks("n7"),
+        [Replicas(Verdict::Unreachable), Node(Verdict::Unreachable)]
+    );
+    assert_eq!(cluster.marked_nodes(), 1);
 }
 
 #[test]
-fn a_mark_needs_at_most_four_lease_reads() {
+fn replicas_need_at_most_four_lease_reads_and_the_delay_one_in_5_s() {
     let mut cluster = FakeCluster::of(20, &["a", "b", "c"], Profile::Default);
     crash(&mut cluster, "n7");
+    let first = std::mem::take(&mut cluster.lease_reads);
+    assert!((2..=4).contains(&first), "{first}");
+    cluster.run_until(DEFAULT_NODE_MARK_DELAY, |cluster| cluster.node_marks() == 1);
+    let second = std::mem::take(&mut cluster.lease_reads);
+    assert!((1..=40 / 5 + 1).contains(&second), "{second}");
     cluster.run(secs(60));
-    assert!(
-        (2..=4).contains(&cluster.lease_reads),
-        "{}",
-        cluster.lease_reads
-    );
-    let accuser = key(Role::Agent, "n1");
-    assert_ne!(accuser, key(Role::Aggregator, "n1"));
+    assert_eq!(cluster.lease_reads, 0, "a marked Node needs none");
     let standing = cluster.judge.standing(&node_name("n7")).unwrap();
     assert_eq!(standing.verdict, Verdict::Unreachable);
     assert!(standing.since <= cluster.now.before(millis(50_000)));
@@ -271,6 +317,7 @@ fn a_slow_api_server_delays_a_mark_but_does_not_prevent_it() {
     cluster.lease_latency = millis(2_500);
     let took = crash(&mut cluster, "n5");
     assert!((4_000..=15_000).contains(&took), "{took} ms");
+    cluster.run_until(NODE_FOLLOWS.end, |cluster| cluster.node_marks() == 1);
 }
 
 /// One read cannot show a renewal. If the first reads fail, the first successful one is the
@@ -282,7 +329,7 @@ fn a_mark_needs_two_successful_lease_reads() {
         cluster.successful_lease_reads.clear();
         cluster.failing_lease_reads = failing;
         crash(&mut cluster, "n5");
-        let (marked_at, ..) = cluster.writes[0];
+        let marked_at = cluster.writes[0].at;
         let read = |(at, name): &(Moment, String)| (name == "n5").then_some(*at);
         let first = cluster
             .successful_lease_reads
@@ -293,7 +340,8 @@ fn a_mark_needs_two_successful_lease_reads() {
             cluster.successful_lease_reads.len() >= 2,
             "{failing} failed"
         );
-        assert!(marked_at.since(first) >= secs(2), "{failing} failed");
+        let window = Profile::Default.timing(Step::Replicas).lease_window;
+        assert!(marked_at.since(first) >= window, "{failing} failed");
     }
 }
 
@@ -305,4 +353,5 @@ fn without_a_lease_one_read_is_enough() {
     cluster.failing_lease_reads = 3;
     let took = crash(&mut cluster, "n5");
     assert!((4_000..=8_000).contains(&took), "{took} ms");
+    assert_eq!(cluster.successful_lease_reads.len(), 1);
 }

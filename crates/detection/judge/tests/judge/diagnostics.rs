@@ -9,7 +9,7 @@ fn explain_lists_the_accusers_and_verifier_results_of_an_open_case() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     let name = node_name("n5");
     cluster.kill("n5");
-    cluster.run(millis(3_500));
+    cluster.run(millis(2_200));
     let explanation = cluster.judge.explain(&name).unwrap();
     assert!(explanation.standing.suspected && explanation.may_write);
     assert!(
@@ -52,8 +52,7 @@ fn explain_lists_the_accusers_and_verifier_results_of_an_open_case() {
 #[test]
 fn explain_shows_no_suppression_for_a_marked_node() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
-    cluster.kill("n5");
-    cluster.run_until(secs(10), |cluster| !cluster.marks("n5").is_empty());
+    cluster.kill_and_await_node_mark("n5");
     cluster.feed(Input::Paused(true));
     cluster.run(secs(60));
     cluster.kill("n7");

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
+use std::ops::Range;
 use std::time::Duration;
 
 use swimlet_judge::{
@@ -18,6 +19,45 @@ use swimlet_protocol::{
 /// The resolution of virtual time.
 const STEP: Duration = Duration::from_millis(20);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// When a crashed node's replicas are marked: "after about 3 s" (docs/operate/rollout.md).
+pub(super) const REPLICAS_LEAVE: Range<Duration> = secs(2)..secs(4);
+/// When its Node is marked. The delay starts at the first missed probe.
+pub(super) const NODE_FOLLOWS: Range<Duration> = secs(40)..secs(43);
+
+/// What a decision marks, and on which verdict. The Node's mark includes all its pods.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mark {
+    Replicas(Verdict),
+    Node(Verdict),
+}
+
+/// A mark at the time of its decision or its write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Marked {
+    pub(super) at: Moment,
+    pub(super) node: String,
+    pub(super) mark: Mark,
+    pub(super) rule: Rule,
+}
+
+impl Marked {
+    fn new(at: Moment, decision: &Decision) -> Self {
+        Self {
+            at,
+            node: decision.node.name.to_string(),
+            mark: match decision.node_mark_in {
+                Some(_) => Mark::Replicas(decision.verdict),
+                None => Mark::Node(decision.verdict),
+            },
+            rule: decision.rule,
+        }
+    }
+
+    pub(super) const fn is_node(&self) -> bool {
+        matches!(self.mark, Mark::Node(_))
+    }
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kubelet {
@@ -120,8 +160,11 @@ pub(super) struct FakeCluster {
     pub(super) requests: Vec<HeartbeatRequest>,
     /// Whether new nodes get an agent pod.
     pub(super) has_pods: bool,
-    /// Every mark that was written: its time, node, verdict and rule.
-    pub(super) writes: Vec<(Moment, String, Verdict, Rule)>,
+    /// Every decision to mark replicas or a Node. A test that expects no mark checks these, so that
+    /// the writer's own checks hide no wrong decision.
+    pub(super) decided_marks: Vec<Marked>,
+    /// Those of them that the writer applied.
+    pub(super) writes: Vec<Marked>,
     pub(super) enforce: bool,
     pub(super) api_works: bool,
     /// Admission denies every heartbeat request.
@@ -170,7 +213,7 @@ pub(super) fn node_name(name: &str) -> NodeName {
     name.parse().unwrap()
 }
 
-pub(super) fn secs(seconds: u64) -> Duration {
+pub(super) const fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
@@ -270,14 +313,10 @@ impl FakeCluster {
         self.requests.push(request);
     }
 
-    /// Like [`Self::of`] with the `fast` profile, and with some safeguards turned off.
+    /// Like [`Self::of`] with the default profile, and with some safeguards turned off.
     pub(super) fn with_switches(count: usize, zones: &[&'static str], switches: Switches) -> Self {
-        let mut cluster = Self::empty(Profile::Fast);
-        let config = Config {
-            profile: Profile::Fast,
-            node_mark_delay: Duration::ZERO,
-            ..Config::new(key(Role::Aggregator, "agg-0"))
-        };
+        let mut cluster = Self::empty(Profile::Default);
+        let config = Config::new(key(Role::Aggregator, "agg-0"));
         cluster.judge = Judge::with_switches(cluster.now, config, switches);
         for index in 0..count {
             cluster.add(&format!("n{index}"), zones[index % zones.len()]);
@@ -291,13 +330,10 @@ impl FakeCluster {
         Self::configured(|config| config.mode_without_requests = mode)
     }
 
-    /// Nine nodes in three zones, without a delay.
+    /// Nine nodes in three zones, with a change to the default settings.
     pub(super) fn configured(change: impl FnOnce(&mut Config)) -> Self {
         let mut cluster = Self::empty(Profile::Default);
-        let mut config = Config {
-            node_mark_delay: Duration::ZERO,
-            ..Config::new(key(Role::Aggregator, "agg-0"))
-        };
+        let mut config = Config::new(key(Role::Aggregator, "agg-0"));
         change(&mut config);
         cluster.judge = Judge::new(cluster.now, config);
         for index in 0..9 {
@@ -307,13 +343,13 @@ impl FakeCluster {
         cluster
     }
 
-    /// Its Nodes are marked without a delay, unless they get a policy.
+    /// A cluster without nodes. Except for the profile, its judge has the default settings.
     pub(super) fn empty(profile: Profile) -> Self {
         let now = Moment::ORIGIN + secs(100_000);
         let me = key(Role::Aggregator, "agg-0");
         let config = Config {
             profile,
-            node_mark_delay: Duration::ZERO,
+
             ..Config::new(me)
         };
         Self {
@@ -330,6 +366,7 @@ impl FakeCluster {
             outputs: Vec::new(),
             requests: Vec::new(),
             has_pods: true,
+            decided_marks: Vec::new(),
             writes: Vec::new(),
             enforce: true,
             api_works: true,
@@ -426,7 +463,7 @@ impl FakeCluster {
         self.start();
         self.feed(Input::Leadership(true));
         self.run(secs(40));
-        assert!(self.writes.is_empty(), "{:?}", self.writes);
+        assert_eq!(self.decided_marks, []);
         self.decisions.clear();
         self.notices.clear();
         self.outputs.clear();
@@ -487,8 +524,12 @@ impl FakeCluster {
 
     /// Sends the Node to the judge, as the Node watch would.
     pub(super) fn send_node(&mut self, name: &str) {
+        self.feed(Input::Node(self.node_seen(name)));
+    }
+
+    fn node_seen(&self, name: &str) -> NodeSeen {
         let host = &self.hosts[name];
-        let seen = NodeSeen {
+        NodeSeen {
             node: self.node_ref(name),
             key: key(Role::Agent, name),
             zone: host.zone.parse::<Zone>().unwrap(),
@@ -499,8 +540,7 @@ impl FakeCluster {
             deleting: host.deleting,
             lifecycle: host.lifecycle.clone(),
             agentless: host.has_opted_out,
-        };
-        self.feed(Input::Node(seen));
+        }
     }
 
     pub(super) fn set_policy(&mut self, name: &str, policy: Option<Policy>) {
@@ -569,21 +609,52 @@ impl FakeCluster {
         self.judge.brakes()
     }
 
-    /// The verdict of each mark that was written for a node.
-    pub(super) fn marks(&self, name: &str) -> Vec<Verdict> {
-        self.writes
-            .iter()
-            .filter(|(_, node, ..)| node == name)
-            .map(|(_, _, verdict, _)| *verdict)
-            .collect()
+    /// Whether the judge has ordered the restore of a node's replicas.
+    pub(super) fn was_restored(&self, name: &str) -> bool {
+        let mut orders = self.orders.iter();
+        orders.any(|it| it.1.as_str() == name && it.2 == PodOrder::Restore)
     }
 
-    /// The time from `since` to the node's next mark.
+    fn writes_about(&self, name: &str) -> impl Iterator<Item = &Marked> {
+        self.writes.iter().filter(move |write| write.node == name)
+    }
+
+    /// Each mark that was written for a node.
+    pub(super) fn marks(&self, name: &str) -> Vec<Mark> {
+        self.writes_about(name).map(|write| write.mark).collect()
+    }
+
+    /// The number of nodes that have had a mark of either step.
+    pub(super) fn marked_nodes(&self) -> usize {
+        BTreeSet::from_iter(self.writes.iter().map(|write| &write.node)).len()
+    }
+
+    /// The number of times that a Node was marked.
+    pub(super) fn node_marks(&self) -> usize {
+        self.writes.iter().filter(|write| write.is_node()).count()
+    }
+
+    /// The time from `since` to the node's next mark of either step.
     pub(super) fn marked_after(&self, name: &str, since: Moment) -> Option<Duration> {
-        self.writes
-            .iter()
-            .find(|(at, node, ..)| node == name && *at >= since)
-            .map(|(at, ..)| at.since(since))
+        let next = self.writes_about(name).find(|write| write.at >= since);
+        next.map(|write| write.at.since(since))
+    }
+
+    /// The time from `since` to the next mark of the Node itself.
+    pub(super) fn node_marked_after(&self, name: &str, since: Moment) -> Option<Duration> {
+        let mut writes = self.writes_about(name);
+        let next = writes.find(|write| write.is_node() && write.at >= since);
+        next.map(|write| write.at.since(since))
+    }
+
+    /// Kills a node, and runs until its Node is marked in the usual time.
+    #[track_caller]
+    pub(super) fn kill_and_await_node_mark(&mut self, name: &str) {
+        let failed_at = self.now;
+        self.kill(name);
+        self.run_until(NODE_FOLLOWS.end, |cluster| {
+            cluster.node_marked_after(name, failed_at).is_some()
+        });
     }
 
     /// The verdict and rule of every decision about a node, whether or not it was written.
@@ -637,6 +708,7 @@ impl FakeCluster {
     }
 
     /// Runs until a condition holds; fails after `limit`.
+    #[track_caller]
     pub(super) fn run_until(&mut self, limit: Duration, done: impl Fn(&Self) -> bool) {
         let end = self.now + limit;
         while !done(self) {
@@ -738,6 +810,7 @@ impl FakeCluster {
         let name = decision.node.name.as_str().to_owned();
         self.write_queue.remove(&name);
         if decision.verdict.reason().is_some() {
+            self.decided_marks.push(Marked::new(self.now, &decision));
             if self.writer_latency.is_zero() {
                 self.write(&decision);
             } else {
@@ -747,7 +820,20 @@ impl FakeCluster {
         }
     }
 
-    /// Applies a decision as the writer does: checks the live Node, then marks it.
+    /// Whether a live read of the Node or its Lease invalidates a decision, as in the client's
+    /// `staleness.rs`.
+    fn is_superseded(&self, decision: &Decision) -> bool {
+        let (host, evidence) = (&self.hosts[decision.node.name.as_str()], &decision.evidence);
+        let ready = host.ready.as_ref();
+        let has_renewed = (host.lease.zip(evidence.lease)).is_some_and(|(now, then)| now != then);
+        host.hold
+            || (host.has_opted_out && decision.verdict != Verdict::HeartbeatSilent)
+            || ready.is_none_or(|ready| ready.status == ReadyStatus::Unknown)
+            || host.ready != evidence.ready
+            || has_renewed
+    }
+
+    /// Applies a decision as the writer does: after live reads, it marks the replicas or the Node.
     fn write(&mut self, decision: &Decision) {
         let Some(reason) = decision.verdict.reason() else {
             return;
@@ -760,7 +846,7 @@ impl FakeCluster {
             WriteOutcome::Gone
         } else if !self.api_works {
             WriteOutcome::Failed
-        } else if self.hosts[&name].ready != decision.evidence.ready {
+        } else if self.is_superseded(decision) {
             WriteOutcome::Superseded
         } else if let Some(refused) = self.write_error {
             refused
@@ -773,6 +859,9 @@ impl FakeCluster {
         } else {
             WriteOutcome::Written
         };
+        if matches!(outcome, WriteOutcome::PodsOnly | WriteOutcome::Written) {
+            self.writes.push(Marked::new(self.now, decision));
+        }
         if outcome == WriteOutcome::Written {
             let now = self.now;
             let host = self.host(&name);
@@ -783,21 +872,7 @@ impl FakeCluster {
                 ready.transition = ready.transition.map(|at| at + 1);
                 ready.ours = true;
             }
-            self.writes
-                .push((now, name.clone(), decision.verdict, decision.rule));
-            let seen = NodeSeen {
-                node: decision.node.clone(),
-                key: key(Role::Agent, &name),
-                zone: self.hosts[&name].zone.parse().unwrap(),
-                addresses: self.hosts[&name].addresses(),
-                kubelet_port: 10_250,
-                ready: self.hosts[&name].ready.clone(),
-                hold: false,
-                deleting: false,
-                lifecycle: Vec::new(),
-                agentless: self.hosts[&name].has_opted_out,
-            };
-            self.schedule(millis(25), Input::Node(seen));
+            self.schedule(millis(25), Input::Node(self.node_seen(&name)));
         }
         self.schedule(
             millis(15),

@@ -5,6 +5,7 @@ use swimlet_judge::{
     WriteOutcome,
 };
 
+use super::fake_cluster::Mark::Node;
 use super::fake_cluster::{AgentState, FakeCluster, FakeHost, millis, secs};
 
 /// Nine nodes, of which the first ones have opted out of the agent.
@@ -35,11 +36,7 @@ fn a_silent_node_that_has_opted_out_is_left_to_the_in_tree_controller() {
         let mut cluster = cluster(1, regime);
         cluster.kill("n0");
         cluster.run(secs(1800));
-        assert!(
-            cluster.writes.is_empty(),
-            "{regime:?}: {:?}",
-            cluster.writes
-        );
+        assert_eq!(cluster.decided_marks, [], "{regime:?}");
         assert_eq!(cluster.lease_reads, 0, "no Lease is read in this regime");
     }
 }
@@ -50,12 +47,12 @@ fn a_node_without_an_agent_is_marked_when_its_heartbeats_expire() {
     for regime in [Regime::Relaxed, Regime::External] {
         let mut cluster = cluster(1, Some(regime));
         cluster.run(secs(600));
-        assert!(cluster.writes.is_empty(), "{:?}", cluster.writes);
+        assert_eq!(cluster.decided_marks, []);
         let failed_at = cluster.now;
         cluster.kill("n0");
         cluster.run(secs(1800));
-        assert_eq!(cluster.marks("n0"), [Verdict::HeartbeatSilent]);
-        assert_eq!(cluster.writes[0].3, Rule::HeartbeatExpired);
+        assert_eq!(cluster.marks("n0"), [Node(Verdict::HeartbeatSilent)]);
+        assert_eq!(cluster.writes[0].rule, Rule::HeartbeatExpired);
         let after = cluster.marked_after("n0", failed_at).unwrap();
         // Its last renewal was up to 10 s before it died.
         assert!(
@@ -77,10 +74,10 @@ fn a_silent_node_without_an_agent_is_marked_during_its_removal() {
     cluster.host("n0").deleting = true;
     cluster.send_node("n0");
     cluster.run(secs(600));
-    assert!(cluster.writes.is_empty(), "{:?}", cluster.writes);
+    assert_eq!(cluster.decided_marks, []);
     cluster.kill("n0");
     cluster.run(secs(1_000));
-    assert_eq!(cluster.marks("n0"), [Verdict::HeartbeatSilent]);
+    assert_eq!(cluster.marks("n0"), [Node(Verdict::HeartbeatSilent)]);
 }
 
 /// The timeout is two periods of a slow Lease, or of status reports if there is no Lease.
@@ -96,7 +93,7 @@ fn the_timeout_follows_the_nodes_heartbeat_period() {
         set_regime(&mut cluster, Some(Regime::External));
         cluster.warm_up();
         cluster.run(secs(3000));
-        assert!(cluster.writes.is_empty(), "{:?}", cluster.writes);
+        assert_eq!(cluster.decided_marks, []);
         let failed_at = cluster.now;
         cluster.kill("n0");
         cluster.run(secs(3000));
@@ -132,12 +129,15 @@ fn an_api_outage_a_relist_or_a_stale_watch_restarts_the_silence() {
         let mut cluster = cluster(2, Some(Regime::Relaxed));
         cluster.kill("n0");
         interrupt(&mut cluster);
-        assert!(cluster.writes.is_empty(), "{index}: {:?}", cluster.writes);
+        assert_eq!(cluster.decided_marks, [], "{index}");
         let ended_at = cluster.now;
         cluster.run(secs(200));
         let after = cluster.marked_after("n0", ended_at).unwrap();
         assert!(after >= secs(50), "{index}: {after:?}");
-        assert!(cluster.marks("n1").is_empty(), "{index}");
+        assert!(
+            cluster.decided_marks.iter().all(|it| it.node == "n0"),
+            "{index}"
+        );
     }
 }
 
@@ -175,7 +175,8 @@ fn a_last_moment_renewal_prevents_the_mark() {
         cluster.run(secs(40) + millis(700 * seed));
         cluster.host("n0").heartbeats_stopped = false;
         cluster.run(secs(200));
-        if let Some(after) = cluster.marked_after("n0", stopped_at) {
+        for decided in &cluster.decided_marks {
+            let after = decided.at.since(stopped_at);
             assert!(after <= secs(51) + millis(700 * seed), "{seed}: {after:?}");
         }
     }
@@ -190,11 +191,11 @@ fn an_unverifiable_node_is_marked_on_expired_heartbeats_only_in_the_relaxed_regi
         cluster.aggregators.clear();
         cluster.kill("n3");
         cluster.run(secs(40));
-        assert!(cluster.writes.is_empty(), "{:?}", cluster.writes);
+        assert_eq!(cluster.decided_marks, []);
         cluster.run(secs(600));
         let found = cluster.marks("n3");
         assert_eq!(found.len(), written, "{regime}: {found:?}");
-        assert!(found.iter().all(|it| *it == Verdict::HeartbeatSilent));
+        assert!(found.iter().all(|it| *it == Node(Verdict::HeartbeatSilent)));
     }
 }
 
@@ -226,7 +227,7 @@ fn a_rejected_write_is_decided_again() {
     assert!(cluster.writes.is_empty());
     cluster.write_error = None;
     cluster.run(secs(20));
-    assert_eq!(cluster.marks("n0"), [Verdict::HeartbeatSilent]);
+    assert_eq!(cluster.marks("n0"), [Node(Verdict::HeartbeatSilent)]);
 }
 
 /// A client other than a kubelet may renew more slowly than its Lease's duration implies.
@@ -246,9 +247,9 @@ fn the_observed_renewal_period_overrides_the_lease_duration() {
         let host = cluster.host("n0");
         host.lease = host.lease.map(|lease| lease + 1);
     }
-    assert!(cluster.writes.is_empty(), "{:?}", cluster.writes);
+    assert_eq!(cluster.decided_marks, []);
     cluster.run(secs(200));
-    assert_eq!(cluster.marks("n0"), [Verdict::HeartbeatSilent]);
+    assert_eq!(cluster.marks("n0"), [Node(Verdict::HeartbeatSilent)]);
 }
 
 /// A kubelet that is configured to stop renewing shows life only by its status reports.
@@ -260,12 +261,12 @@ fn an_abandoned_lease_does_not_mark_a_node_that_reports_status() {
     for _ in 0..3 {
         cluster.report_status("n0", ReadyStatus::True);
         cluster.run(secs(450));
-        assert!(cluster.writes.is_empty(), "{:?}", cluster.writes);
+        assert_eq!(cluster.decided_marks, []);
         // By the second status report, the client recognizes the Lease as abandoned.
         cluster.host("n0").lease = None;
     }
     cluster.run(secs(1_000));
-    assert_eq!(cluster.marks("n0"), [Verdict::HeartbeatSilent]);
+    assert_eq!(cluster.marks("n0"), [Node(Verdict::HeartbeatSilent)]);
 }
 
 /// Scenario 35.

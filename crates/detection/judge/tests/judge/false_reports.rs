@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use swimlet_judge::{Finding, Input, Notice, Profile, Rule, Verdict};
+use swimlet_judge::{Finding, Input, Notice, PodOrder, Profile, Verdict};
 use swimlet_protocol::Role;
 
-use super::fake_cluster::{AgentState, FakeCluster, key, millis, secs};
+use super::fake_cluster::{AgentState, FakeCluster, NODE_FOLLOWS, key, millis, secs};
 
 /// Scenario 4.
 #[test]
 fn a_healthy_cluster_causes_no_rounds_reads_or_decisions() {
-    let mut cluster = FakeCluster::of(20, &["a", "b", "c"], Profile::Fast);
+    let mut cluster = FakeCluster::of(20, &["a", "b", "c"], Profile::Default);
     cluster.run(secs(600));
     assert!(cluster.decisions.is_empty() && cluster.writes.is_empty());
     let stats = cluster.judge.stats();
@@ -51,22 +51,25 @@ fn a_member_whose_reports_are_refuted_is_ignored() {
     assert!(cluster.judge.stats().rounds <= 1);
 }
 
-/// The node loses most packets, but answers before each failure threshold.
+/// The node loses most packets, but answers before each failure threshold. While its kubelet echoes, it
+/// may take longer.
 #[test]
 fn an_answer_to_any_member_resets_the_silence() {
-    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
-    for _ in 0..40 {
-        cluster.host("n3").mesh_blocked = true;
-        cluster.host("n3").port_blocked = true;
-        cluster.run(millis(3_500));
-        cluster.host("n3").mesh_blocked = false;
-        cluster.host("n3").port_blocked = false;
-        cluster.run(millis(500));
+    for (silent, deaf_watch) in [(millis(1_500), true), (millis(3_500), false)] {
+        let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
+        cluster.host("n3").deaf_watch = deaf_watch;
+        for _ in 0..40 {
+            for (is_blocked, time) in [(true, silent), (false, millis(500))] {
+                let host = cluster.host("n3");
+                (host.mesh_blocked, host.port_blocked) = (is_blocked, is_blocked);
+                cluster.run(time);
+            }
+        }
+        assert_eq!(cluster.decided_marks, [], "{silent:?}");
     }
-    assert!(cluster.writes.is_empty());
 }
 
-/// Scenario 37 in `default`: the node must not flap between Unknown and True.
+/// Scenario 37 in `default`: its replicas must not flap, and its Node is never marked.
 #[test]
 fn a_node_cut_off_from_its_peers_is_marked_at_most_once() {
     let mut total_marks = 0;
@@ -82,6 +85,7 @@ fn a_node_cut_off_from_its_peers_is_marked_at_most_once() {
         let written = cluster.marks(&name).len();
         assert!(written <= 1, "{name}: {:?}", cluster.writes);
         assert_eq!(cluster.writes.len(), written, "no other node is marked");
+        assert_eq!(cluster.node_marks(), 0, "{name}");
         assert_eq!(cluster.verdict(&name), Verdict::MeshCutOff, "{name}");
         assert!(
             cluster
@@ -89,10 +93,8 @@ fn a_node_cut_off_from_its_peers_is_marked_at_most_once() {
                 .iter()
                 .any(|(_, notice)| matches!(notice, Notice::MeshCutOff { .. }))
         );
-        if written == 1 {
-            let reverted = (Verdict::MeshCutOff, Rule::TakenBack);
-            assert!(cluster.verdicts(&name).contains(&reverted), "{name}");
-        }
+        assert_eq!(cluster.judge.stats().taken_back, written as u64, "{name}");
+        assert_ne!(cluster.order(&name), PodOrder::Mark, "{name}");
         total_marks += written;
         cluster.host(&name).side = 0;
         cluster.run(secs(30));
@@ -116,7 +118,7 @@ fn cautious_waits_for_a_renewal_even_if_the_first_lease_reads_fail() {
         cluster.failing_lease_reads = 8;
         cluster.host(&name).side = 1;
         cluster.run(secs(60));
-        assert!(cluster.writes.is_empty(), "{name}: {:?}", cluster.writes);
+        assert_eq!(cluster.decided_marks, [], "{name}");
     }
 }
 
@@ -134,7 +136,7 @@ fn a_cut_off_node_that_crashes_is_marked_after_two_missed_periods() {
 
 #[test]
 fn a_node_without_an_agent_is_unmonitored() {
-    let mut cluster = FakeCluster::of(6, &["a", "b", "c"], Profile::Fast);
+    let mut cluster = FakeCluster::of(6, &["a", "b", "c"], Profile::Default);
     cluster.add("virtual", "a");
     let host = cluster.host("virtual");
     host.agent = AgentState::Absent;
@@ -144,30 +146,30 @@ fn a_node_without_an_agent_is_unmonitored() {
         cluster.accuse(key(Role::Agent, accuser), "virtual", secs(5));
     }
     cluster.run(secs(300));
-    assert!(cluster.writes.is_empty());
+    assert_eq!(cluster.decided_marks, []);
     assert_eq!(cluster.verdict("virtual"), Verdict::Unmonitored);
 }
 
 /// Scenario 36.
 #[test]
 fn silence_on_paths_that_never_worked_is_no_evidence() {
-    let mut cluster = FakeCluster::unaskable(12, &["a", "b", "c"], Profile::Fast);
+    let mut cluster = FakeCluster::unaskable(12, &["a", "b", "c"], Profile::Default);
     cluster.host("n3").agent_baseline = false;
     cluster.host("n3").port_baseline = false;
     cluster.kill("n3");
     cluster.run(secs(120));
-    assert!(cluster.writes.is_empty());
+    assert_eq!(cluster.decided_marks, []);
     assert_eq!(cluster.verdict("n3"), Verdict::Unverifiable);
 }
 
 #[test]
 fn failure_reports_from_degraded_verifiers_are_ignored() {
-    let mut cluster = FakeCluster::unaskable(12, &["a", "b", "c"], Profile::Fast);
+    let mut cluster = FakeCluster::unaskable(12, &["a", "b", "c"], Profile::Default);
     cluster.aggregators.clear(); // No aggregator answers as a verifier.
     cluster.update_hosts(0..12, |host| host.health = 8);
     cluster.kill("n3");
     cluster.run(secs(60));
-    assert!(cluster.writes.is_empty(), "{:?}", cluster.writes);
+    assert_eq!(cluster.decided_marks, []);
     assert_eq!(cluster.verdict("n3"), Verdict::Unverifiable);
     cluster.update_hosts(0..12, |host| host.health = 0);
     cluster.run_until(secs(30), |cluster| cluster.writes.len() == 1);
@@ -176,14 +178,14 @@ fn failure_reports_from_degraded_verifiers_are_ignored() {
 /// The verifier is in the node's own zone, and all others find the node silent.
 #[test]
 fn one_answer_through_a_degraded_verifier_prevents_a_mark() {
-    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
+    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     let neighbour = cluster.host("n0");
     (neighbour.health, neighbour.reaches_all) = (8, true);
     let isolated = cluster.host("n3");
     (isolated.side, isolated.heartbeats_stopped) = (1, true);
     // Stop before 50 s, when the missing heartbeats alone would mark the node.
     cluster.run(secs(45));
-    assert!(cluster.writes.is_empty(), "{:?}", cluster.writes);
+    assert_eq!(cluster.decided_marks, []);
     cluster.host("n0").reaches_all = false;
     cluster.run_until(secs(60), |cluster| !cluster.marks("n3").is_empty());
 }
@@ -191,13 +193,13 @@ fn one_answer_through_a_degraded_verifier_prevents_a_mark() {
 /// The node still sends heartbeats, and the verifiers of the other zones are frozen.
 #[test]
 fn witnesses_from_its_own_zone_alone_do_not_mark_a_live_node() {
-    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
+    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     cluster.update_hosts((0..12).filter(|index| index % 3 != 0), |host| {
         host.frozen_verifier = true;
     });
     cluster.host("n3").side = 1;
     cluster.run(secs(300));
-    assert!(cluster.writes.is_empty(), "{:?}", cluster.writes);
+    assert_eq!(cluster.decided_marks, []);
 }
 
 /// The path between two zones fails, and later the node crashes. Accusers behind that path missed
@@ -214,9 +216,12 @@ fn a_silence_begins_no_earlier_than_a_verifier_reached_the_node() {
     for accuser in ["n0", "n3", "n6"] {
         cluster.accuse(key(Role::Agent, accuser), "n5", secs(3));
     }
-    cluster.run_until(secs(20), |cluster| !cluster.marks("n5").is_empty());
-    let took = cluster.marked_after("n5", failed_at).unwrap();
-    assert!(took >= secs(4), "{took:?}");
+    cluster.run_until(NODE_FOLLOWS.end, |cluster| cluster.node_marks() == 1);
+    for (_, decision) in &cluster.decisions {
+        assert!(decision.evidence.began >= failed_at, "{decision:?}");
+    }
+    let took = cluster.node_marked_after("n5", failed_at).unwrap();
+    assert!(NODE_FOLLOWS.contains(&took), "{took:?}");
 }
 
 #[test]

@@ -2,17 +2,18 @@
 
 use swimlet_judge::{Input, Profile, ReadyStatus, Rule, Verdict, WriteOutcome};
 
-use super::fake_cluster::{FakeCluster, secs};
+use super::fake_cluster::Mark::{Node, Replicas};
+use super::fake_cluster::{FakeCluster, NODE_FOLLOWS, REPLICAS_LEAVE, secs};
 
 /// Scenario 22: the kubelet writes True between the evidence and the decision.
 #[test]
 fn a_status_report_after_the_evidence_began_prevents_the_mark() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     cluster.host("n3").side = 1;
-    cluster.run(secs(3));
+    cluster.run(secs(2));
     cluster.report_status("n3", ReadyStatus::True);
-    cluster.run(secs(15));
-    assert!(cluster.writes.is_empty());
+    cluster.run(secs(60));
+    assert_eq!(cluster.decided_marks, []);
     assert_eq!(cluster.verdict("n3"), Verdict::MeshCutOff);
     assert_eq!(
         cluster.verdicts("n3"),
@@ -25,11 +26,12 @@ fn a_node_update_without_a_heartbeat_keeps_the_evidence() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     let failed_at = cluster.now;
     cluster.kill("n3");
-    for _ in 0..7 {
+    for _ in 0..43 {
         cluster.run(secs(1));
         cluster.send_node("n3");
     }
-    assert!(cluster.marked_after("n3", failed_at).unwrap() <= secs(7));
+    assert!(REPLICAS_LEAVE.contains(&cluster.marked_after("n3", failed_at).unwrap()));
+    assert_eq!(cluster.node_marks(), 1);
 }
 
 /// Scenario 9: a suspected Node is re-created under the same name.
@@ -37,7 +39,7 @@ fn a_node_update_without_a_heartbeat_keeps_the_evidence() {
 fn a_new_uid_discards_all_evidence() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     cluster.kill("n3");
-    cluster.run(secs(4));
+    cluster.run(secs(2));
     assert!(
         cluster
             .judge
@@ -58,7 +60,7 @@ fn a_new_uid_discards_all_evidence() {
         }
         cluster.run(secs(1));
     }
-    assert!(cluster.writes.is_empty());
+    assert_eq!(cluster.decided_marks, []);
     assert_eq!(cluster.verdict("n3"), Verdict::Unmonitored);
     // A late deletion of the old object does not remove the new one.
     cluster.feed(Input::NodeGone(old));
@@ -74,14 +76,14 @@ fn a_new_uid_discards_all_evidence() {
 fn an_unknown_set_by_another_controller_is_not_overwritten() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     cluster.kill("n3");
-    cluster.run(secs(3));
+    cluster.run(secs(2));
     if let Some(ready) = &mut cluster.host("n3").ready {
         ready.status = ReadyStatus::Unknown;
         ready.reason = "NodeStatusUnknown".to_owned();
     }
     cluster.send_node("n3");
     cluster.run(secs(120));
-    assert!(cluster.writes.is_empty());
+    assert_eq!(cluster.decided_marks, []);
     assert_eq!(
         cluster.verdict("n3"),
         Verdict::Unreachable,
@@ -92,12 +94,12 @@ fn an_unknown_set_by_another_controller_is_not_overwritten() {
 /// Such a Node is left to the in-tree controller's startup grace period.
 #[test]
 fn a_node_without_a_ready_condition_is_not_marked() {
-    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
+    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     cluster.host("n3").ready = None;
     cluster.send_node("n3");
     cluster.kill("n3");
     cluster.run(secs(120));
-    assert!(cluster.writes.is_empty());
+    assert_eq!(cluster.decided_marks, []);
 }
 
 /// `Ready=False` comes from a live kubelet.
@@ -106,22 +108,20 @@ fn a_not_ready_node_is_marked_only_after_it_crashes() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     cluster.report_status("n3", ReadyStatus::False);
     cluster.run(secs(60));
-    assert!(cluster.writes.is_empty());
-    cluster.kill("n3");
-    cluster.run_until(secs(10), |cluster| cluster.writes.len() == 1);
+    assert_eq!(cluster.decided_marks, []);
+    cluster.kill_and_await_node_mark("n3");
 }
 
 #[test]
 fn a_marked_node_that_returns_not_ready_is_not_marked_again() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     cluster.report_status("n3", ReadyStatus::False);
-    cluster.kill("n3");
-    cluster.run_until(secs(10), |cluster| cluster.writes.len() == 1);
+    cluster.kill_and_await_node_mark("n3");
     cluster.run(secs(5));
     cluster.host("n3").power = true;
     cluster.report_status("n3", ReadyStatus::False);
     cluster.run(secs(120));
-    assert_eq!(cluster.writes.len(), 1);
+    assert_eq!(cluster.decided_marks.len(), 2, "one for each step");
     assert_eq!(cluster.verdict("n3"), Verdict::Alive);
 }
 
@@ -130,8 +130,7 @@ fn a_marked_node_that_returns_not_ready_is_not_marked_again() {
 #[test]
 fn a_new_heartbeat_time_with_status_unknown_is_not_a_recovery() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
-    cluster.kill("n3");
-    cluster.run_until(secs(10), |cluster| cluster.writes.len() == 1);
+    cluster.kill_and_await_node_mark("n3");
     cluster.run(secs(5));
     for _ in 0..6 {
         let ready = cluster.host("n3").ready.as_mut().unwrap();
@@ -140,7 +139,7 @@ fn a_new_heartbeat_time_with_status_unknown_is_not_a_recovery() {
         cluster.send_node("n3");
         cluster.run(secs(10));
     }
-    assert_eq!(cluster.writes.len(), 1);
+    assert_eq!(cluster.decided_marks.len(), 2, "one for each step");
     assert_ne!(cluster.verdict("n3"), Verdict::Alive);
     cluster.host("n3").power = true;
     cluster.report_status("n3", ReadyStatus::True);
@@ -150,43 +149,35 @@ fn a_new_heartbeat_time_with_status_unknown_is_not_a_recovery() {
 /// A rejected write is never replayed. Each new decision has its own episode number.
 #[test]
 fn a_rejected_write_is_decided_again_on_new_rounds() {
-    for outcome in [
-        WriteOutcome::Conflict,
-        WriteOutcome::Superseded,
-        WriteOutcome::Failed,
-    ] {
+    use WriteOutcome::{Conflict, Failed, Superseded};
+    for outcome in [Conflict, Superseded, Failed] {
         let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
         cluster.kill("n3");
-        cluster.write_error = Some(outcome);
-        cluster.run(secs(12));
-        cluster.write_error = None;
-        let refused = cluster.decisions.len();
-        assert!((3..=8).contains(&refused), "{outcome:?}: {refused}");
-        cluster.run_until(secs(10), |cluster| cluster.writes.len() == 1);
-        let episodes: std::collections::BTreeSet<u64> = cluster
-            .decisions
-            .iter()
-            .map(|(_, decision)| decision.episode)
-            .collect();
-        assert_eq!(episodes.len(), cluster.decisions.len());
-        assert!(
-            cluster.decisions[1..]
-                .iter()
-                .all(|(_, decision)| decision.evidence.rounds <= 3),
-            "each decision uses new rounds"
-        );
-        let times: Vec<_> = cluster.decisions.iter().map(|(at, _)| *at).collect();
-        assert!(
-            cluster
-                .decisions
-                .iter()
-                .all(|(_, decision)| decision.verdict == Verdict::Unreachable)
-        );
-        assert!(
-            times
-                .windows(2)
-                .all(|pair| pair[1].since(pair[0]) >= secs(1))
-        );
+        for (step, mark) in [Replicas(Verdict::Unreachable), Node(Verdict::Unreachable)]
+            .into_iter()
+            .enumerate()
+        {
+            cluster.decisions.clear();
+            cluster.write_error = Some(outcome);
+            cluster.run_until(NODE_FOLLOWS.end, |cluster| !cluster.decisions.is_empty());
+            cluster.run(secs(7));
+            cluster.write_error = None;
+            let refused = cluster.decisions.len();
+            assert!((3..=8).contains(&refused), "{outcome:?}: {refused}");
+            cluster.run_until(secs(10), |cluster| cluster.writes.len() > step);
+            assert_eq!(cluster.writes[step].mark, mark);
+            for [(before, refused), (at, next)] in cluster.decisions.array_windows() {
+                assert_eq!(
+                    (refused.verdict, next.verdict),
+                    (Verdict::Unreachable, Verdict::Unreachable)
+                );
+                assert!(next.episode > refused.episode);
+                assert!(next.evidence.rounds <= 3, "each decision uses new rounds");
+                assert!(at.since(*before) >= secs(1));
+            }
+            // The outcome reaches the judge.
+            cluster.run(secs(1));
+        }
     }
 }
 
@@ -204,25 +195,21 @@ fn a_rejected_write_is_not_repeated_once_the_node_answers() {
 }
 
 #[test]
-fn observe_mode_reports_each_episode_once() {
+fn observe_mode_reports_each_step_of_each_episode_once() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     cluster.enforce = false;
-    let decisions_to_mark = |cluster: &FakeCluster| {
-        cluster
-            .decisions
-            .iter()
-            .filter(|(_, decision)| decision.verdict == Verdict::Unreachable)
-            .count()
-    };
-    cluster.kill("n3");
-    cluster.run(secs(300));
-    assert_eq!(decisions_to_mark(&cluster), 1);
-    cluster.host("n3").power = true;
-    cluster.run(secs(60));
-    cluster.kill("n3");
-    cluster.run(secs(300));
-    assert_eq!(decisions_to_mark(&cluster), 2);
-    assert!(cluster.writes.is_empty());
+    for _ in 0..2 {
+        cluster.kill("n3");
+        cluster.run(secs(300));
+        cluster.host("n3").power = true;
+        cluster.run(secs(60));
+        let decided = Vec::from_iter(cluster.decided_marks.drain(..).map(|it| it.mark));
+        assert_eq!(
+            decided,
+            [Replicas(Verdict::Unreachable), Node(Verdict::Unreachable)]
+        );
+    }
+    assert_eq!(cluster.writes, []);
 }
 
 /// The node is still cut off from its peers when its kubelet reverts the mark.
@@ -249,6 +236,6 @@ fn a_reverted_mark_of_a_previous_leader_is_not_repeated() {
     cluster.run(secs(5));
     cluster.report_status("n3", ReadyStatus::True);
     cluster.run(secs(300));
-    assert!(cluster.writes.is_empty(), "{:?}", cluster.writes);
+    assert_eq!(cluster.decided_marks, []);
     assert_eq!(cluster.verdict("n3"), Verdict::MeshCutOff);
 }

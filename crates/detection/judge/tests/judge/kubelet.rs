@@ -3,6 +3,7 @@
 use swimlet_judge::{Notice, Profile, Rule, Verdict, WriteOutcome};
 use swimlet_protocol::Check;
 
+use super::fake_cluster::Mark::Node;
 use super::fake_cluster::{AgentState, FakeCluster, Kubelet, secs};
 
 /// Scenario 13: only the agent is killed.
@@ -18,7 +19,7 @@ fn a_missing_agent_never_causes_a_mark() {
             "a short restart is not reported"
         );
         cluster.run(secs(600));
-        assert!(cluster.writes.is_empty());
+        assert_eq!(cluster.decided_marks, []);
         assert_eq!(
             cluster.verdicts("n5"),
             [(Verdict::AgentMissing, Rule::PortAnswers)]
@@ -40,23 +41,23 @@ fn a_missing_agent_never_causes_a_mark() {
 
 #[test]
 fn lease_renewals_override_the_agents_report_of_a_dead_kubelet() {
-    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
+    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     cluster.host("n5").kubelet = Kubelet::Killed;
     for _ in 0..30 {
         cluster.run(secs(10));
         let host = cluster.host("n5");
         host.lease = host.lease.map(|lease| lease + 1);
     }
-    assert!(cluster.writes.is_empty());
+    assert_eq!(cluster.decided_marks, []);
 }
 
 /// Scenario 15: many such nodes point to a fault of the control plane.
 #[test]
 fn many_nodes_that_lose_the_api_server_are_not_marked() {
-    let mut cluster = FakeCluster::of(20, &["a", "b", "c"], Profile::Fast);
+    let mut cluster = FakeCluster::of(20, &["a", "b", "c"], Profile::Default);
     cluster.update_hosts(0..5, |host| host.reaches_api = false);
     cluster.run(secs(300));
-    assert!(cluster.writes.is_empty());
+    assert_eq!(cluster.decided_marks, []);
     assert!(
         cluster
             .notices
@@ -82,12 +83,12 @@ fn one_path_alone_is_weak_evidence() {
     });
     cluster.host("n5").mesh_blocked = true;
     cluster.run(secs(120));
-    assert!(cluster.writes.is_empty(), "the node still sends heartbeats");
+    assert_eq!(cluster.decided_marks, [], "the node still sends heartbeats");
     let failed_at = cluster.now;
     cluster.kill("n7");
     cluster.run_until(secs(60), |cluster| !cluster.marks("n7").is_empty());
     assert!(cluster.marked_after("n7", failed_at).unwrap() >= secs(20));
-    assert_eq!(cluster.writes[0].3, Rule::NoPacketAndHeartbeatsSilent);
+    assert_eq!(cluster.writes[0].rule, Rule::NoPacketAndHeartbeatsSilent);
     assert_eq!(cluster.writes.len(), 1);
 }
 
@@ -95,21 +96,21 @@ fn one_path_alone_is_weak_evidence() {
 /// Lease reads that confirm the failure.
 #[test]
 fn a_kubelet_without_heartbeats_is_marked_although_its_self_checks_pass() {
-    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
+    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     cluster.run(secs(400));
     assert_eq!(cluster.lease_reads, 0);
     let stopped = cluster.now;
     cluster.host("n5").heartbeats_stopped = true;
     cluster.run_until(secs(900), |cluster| !cluster.marks("n5").is_empty());
     assert!(cluster.marked_after("n5", stopped).unwrap() >= secs(50));
-    assert_eq!(cluster.marks("n5"), [Verdict::ApiCutOff]);
-    assert_eq!(cluster.writes[0].3, Rule::HeartbeatsSilent);
+    assert_eq!(cluster.marks("n5"), [Node(Verdict::ApiCutOff)]);
+    assert_eq!(cluster.writes[0].rule, Rule::HeartbeatsSilent);
     assert_eq!(cluster.writes.len(), 1);
 }
 
 #[test]
 fn flapping_self_checks_do_not_prevent_marking_a_kubelet_without_heartbeats() {
-    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
+    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     cluster.run(secs(400));
     cluster.host("n5").heartbeats_stopped = true;
     for _ in 0..30 {
@@ -118,15 +119,15 @@ fn flapping_self_checks_do_not_prevent_marking_a_kubelet_without_heartbeats() {
         cluster.host("n5").reported_checks = None;
         cluster.run(secs(30));
     }
-    assert_eq!(cluster.marks("n5"), [Verdict::ApiCutOff]);
+    assert_eq!(cluster.marks("n5"), [Node(Verdict::ApiCutOff)]);
 }
 
 #[test]
 fn missing_status_reports_cause_no_mark_while_the_lease_is_renewed() {
-    let mut cluster = FakeCluster::of(6, &["a", "b", "c"], Profile::Fast);
+    let mut cluster = FakeCluster::of(6, &["a", "b", "c"], Profile::Default);
     cluster.update_hosts(0..6, |host| host.reports_status = false);
     cluster.run(secs(2_000));
-    assert!(cluster.writes.is_empty());
+    assert_eq!(cluster.decided_marks, []);
     assert!(cluster.lease_reads > 0, "the Leases were read");
     assert!(cluster.lease_reads < 6 * 4 * 5, "{}", cluster.lease_reads);
 }
@@ -134,16 +135,16 @@ fn missing_status_reports_cause_no_mark_while_the_lease_is_renewed() {
 /// Scenario 15 with slow Leases: the kubelet may use another path than the agent.
 #[test]
 fn a_failing_api_self_check_alone_causes_no_mark() {
-    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
+    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     let host = cluster.host("n5");
     host.lease_duration = secs(3_600);
     host.reported_checks = Some((Check::Passing, Check::Failing));
     cluster.run(secs(3_600));
-    assert!(cluster.writes.is_empty(), "{:?}", cluster.writes);
+    assert_eq!(cluster.decided_marks, []);
     // The node is marked once its heartbeats stop too.
     cluster.host("n5").heartbeats_stopped = true;
     cluster.run_until(secs(3_600), |cluster| !cluster.marks("n5").is_empty());
-    assert_eq!(cluster.marks("n5"), [Verdict::ApiCutOff]);
+    assert_eq!(cluster.marks("n5"), [Node(Verdict::ApiCutOff)]);
 }
 
 /// A host that is out of memory accepts some connections and drops others.
@@ -159,7 +160,15 @@ fn a_host_that_hangs_and_answers_only_at_times_does_not_lack_verifiers() {
         }
     }
     let hung = (Verdict::KubeletDown, Rule::PortDeadAndHeartbeatsSilent);
-    assert_eq!(cluster.verdicts("n5"), [hung]);
+    let mut verdicts = cluster.verdicts("n5");
+    verdicts.retain(|(verdict, _)| *verdict != Verdict::Unreachable);
+    assert_eq!(verdicts, [hung]);
+    // Each silence outlasts only the replicas' threshold, and no agent answers for a restore.
+    assert_eq!(
+        cluster.marks("n5").last(),
+        Some(&Node(Verdict::KubeletDown))
+    );
+    assert!(cluster.node_marks() == 1 && !cluster.was_restored("n5"));
 }
 
 /// The age of the evidence appears in the Node's condition and in the detection time metric.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use swimlet_judge::{ApiHealth, Input, Profile, ReadyStatus, Rule, Verdict};
 use swimlet_protocol::Check;
 
+use super::fake_cluster::Mark::Node;
 use super::fake_cluster::{AgentState, FakeCluster, FakeHost, node_name, secs};
 
 const AFTER_15_MINUTES: Range<Duration> = Duration::from_secs(900)..Duration::from_secs(915);
@@ -41,8 +42,8 @@ fn pass_proof_check(cluster: &mut FakeCluster, name: &str) {
 fn time_to_mark(cluster: &mut FakeCluster) -> Duration {
     let began = cluster.now;
     cluster.run_until(secs(3600), |cluster| !cluster.writes.is_empty());
-    assert_eq!(cluster.writes[0].3, Rule::HeartbeatExpired);
-    cluster.marked_after("n0", began).unwrap()
+    assert_eq!(cluster.writes[0].rule, Rule::HeartbeatExpired);
+    cluster.node_marked_after("n0", began).unwrap()
 }
 
 #[test]
@@ -58,7 +59,7 @@ fn a_silent_kubelet_is_marked_after_15_minutes_although_its_self_checks_pass() {
     cluster.run(secs(30));
     assert!(cluster.is_ready("n0"));
     assert_eq!(cluster.verdict("n0"), Verdict::Alive);
-    assert_eq!(cluster.marks("n0"), [Verdict::ApiCutOff]);
+    assert_eq!(cluster.marks("n0"), [Node(Verdict::ApiCutOff)]);
 }
 
 #[test]
@@ -80,7 +81,7 @@ fn a_dead_node_without_an_agent_is_marked_although_the_regime_is_unknown() {
     cluster.kill("n0");
     let after = time_to_mark(&mut cluster);
     assert!(AFTER_15_MINUTES.contains(&after), "{after:?}");
-    assert_eq!(cluster.marks("n0"), [Verdict::HeartbeatSilent]);
+    assert_eq!(cluster.marks("n0"), [Node(Verdict::HeartbeatSilent)]);
 }
 
 #[test]
@@ -100,7 +101,7 @@ fn a_live_kubelet_that_reports_hourly_is_never_marked() {
                 cluster.report_status("n0", ReadyStatus::True);
             }
             cluster.run(secs(2000));
-            assert!(cluster.writes.is_empty(), "{:?}", cluster.writes);
+            assert_eq!(cluster.decided_marks, []);
             let stats = cluster.judge.request_stats();
             let answers = if denies_requests { 0 } else { 2 };
             assert_eq!(stats.echoes, answers);
@@ -123,7 +124,8 @@ fn without_requests_only_a_lease_that_was_seen_to_be_renewed_counts() {
         }
         cluster.host("n0").heartbeats_stopped = true;
         cluster.run(secs(1800));
-        assert_eq!(cluster.marks("n0").len(), marks, "{reports_last}");
+        assert_eq!(cluster.decided_marks.len(), marks, "{reports_last}");
+        assert_eq!(cluster.node_marks(), marks, "{reports_last}");
     }
 }
 
@@ -140,7 +142,7 @@ fn a_failed_check_does_not_mark_an_hourly_kubelet_that_cannot_be_asked() {
         cluster.requests.len() > tried + 20,
         "it lacks proof of life"
     );
-    assert!(cluster.writes.is_empty(), "{:?}", cluster.writes);
+    assert_eq!(cluster.decided_marks, []);
 }
 
 #[test]
@@ -151,7 +153,7 @@ fn a_request_that_a_kubelet_has_outlived_marks_it_no_more_but_a_new_one_does() {
     cluster.report_status("n0", ReadyStatus::True);
     cluster.denies_node_requests = true;
     cluster.run(secs(1200));
-    assert!(cluster.writes.is_empty(), "{:?}", cluster.writes);
+    assert_eq!(cluster.decided_marks, []);
     cluster.host("n0").heartbeats_stopped = true;
     cluster.denies_node_requests = false;
     assert!(time_to_mark(&mut cluster) < secs(200));
@@ -168,7 +170,7 @@ fn no_node_is_marked_while_every_kubelet_has_stopped_renewing() {
         cluster.run(secs(5));
     }
     assert!(cluster.judge.request_stats().sent >= 5, "all are overdue");
-    assert!(cluster.writes.is_empty(), "{:?}", cluster.writes);
+    assert_eq!(cluster.decided_marks, []);
 }
 
 #[test]
@@ -268,6 +270,9 @@ fn a_hold_a_pause_and_a_lost_quorum_stop_the_last_resort() {
         cluster.run(secs(850));
         obstruct(&mut cluster);
         cluster.run(secs(300));
-        assert!(cluster.marks("n0").is_empty(), "{index}");
+        assert!(
+            cluster.decided_marks.iter().all(|it| it.node != "n0"),
+            "{index}"
+        );
     }
 }

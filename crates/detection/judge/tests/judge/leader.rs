@@ -6,11 +6,12 @@ use swimlet_judge::{
 };
 use swimlet_protocol::Role;
 
-use super::fake_cluster::{FakeCluster, key, millis, node_name, secs};
+use super::fake_cluster::Mark::Replicas;
+use super::fake_cluster::{FakeCluster, REPLICAS_LEAVE, key, millis, node_name, secs};
 
 #[test]
 fn a_follower_reads_no_lease_and_makes_no_decision() {
-    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
+    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     cluster.feed(Input::Leadership(false));
     cluster.kill("n3");
     cluster.run(secs(120));
@@ -30,25 +31,19 @@ fn a_new_leader_marks_an_earlier_crash_after_one_detection_interval() {
     cluster.feed(Input::Leadership(true));
     cluster.run_until(secs(30), |cluster| !cluster.marks("n3").is_empty());
     let took = cluster.marked_after("n3", elected_at).unwrap();
-    assert!(
-        took >= Profile::Default.timing(Step::Node).settling,
-        "{took:?}"
-    );
-    assert!(
-        took <= Profile::Default.timing(Step::Node).settling + secs(2),
-        "{took:?}"
-    );
+    let wait = Profile::Default.timing(Step::Replicas).settling;
+    assert!((wait..=wait + secs(2)).contains(&took), "{took:?}");
 }
 
 #[test]
 fn losing_leadership_stops_an_open_case_until_the_next_election() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     cluster.kill("n3");
-    cluster.run(secs(4));
-    assert!(cluster.writes.is_empty());
+    cluster.run(secs(2));
+    assert_eq!(cluster.decided_marks, []);
     cluster.feed(Input::Leadership(false));
     cluster.run(secs(30));
-    assert!(cluster.writes.is_empty());
+    assert_eq!(cluster.decided_marks, []);
     cluster.feed(Input::Leadership(true));
     cluster.run_until(secs(30), |cluster| !cluster.marks("n3").is_empty());
 }
@@ -65,30 +60,33 @@ fn only_the_nodes_that_crashed_in_an_api_outage_are_marked_after_it() {
         cluster.kill(name);
         cluster.run(secs(90));
     }
-    assert!(cluster.writes.is_empty());
+    assert_eq!(cluster.decided_marks, []);
     let recovered_at = cluster.now;
     cluster.api_works = true;
     cluster.feed(Input::Api(ApiHealth::Working));
     cluster.feed(Input::NodeWatch(WatchHealth::Fresh));
     cluster.feed(Input::NodesListed);
-    cluster.run_until(secs(60), |cluster| cluster.writes.len() == 5);
-    assert!(
-        cluster
-            .writes
-            .iter()
-            .all(|(at, ..)| at.since(recovered_at) >= Profile::Default.timing(Step::Node).settling)
-    );
+    cluster.run_until(secs(60), |cluster| cluster.node_marks() == 5);
+    for write in &cluster.writes {
+        let step = if write.is_node() {
+            Step::Node
+        } else {
+            Step::Replicas
+        };
+        let wait = Profile::Default.timing(step).settling;
+        assert!(write.at.since(recovered_at) >= wait, "{write:?}");
+    }
     cluster.run(secs(120));
-    assert_eq!(cluster.writes.len(), 5);
+    assert_eq!((cluster.marked_nodes(), cluster.node_marks()), (5, 5));
 }
 
 #[test]
 fn a_stale_watch_stops_decisions() {
-    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
+    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     cluster.feed(Input::NodeWatch(WatchHealth::Stale));
     cluster.kill("n3");
     cluster.run(secs(60));
-    assert!(cluster.writes.is_empty());
+    assert_eq!(cluster.decided_marks, []);
     cluster.feed(Input::NodeWatch(WatchHealth::Fresh));
     cluster.run_until(secs(30), |cluster| cluster.writes.len() == 1);
 }
@@ -117,8 +115,9 @@ fn a_node_being_removed_is_marked_without_a_notice() {
     cluster.host("n4").deleting = true;
     cluster.send_node("n4");
     cluster.kill("n4");
-    cluster.run(secs(7));
-    assert_eq!(cluster.marks("n4"), [Verdict::Unreachable]);
+    cluster.run(REPLICAS_LEAVE.end);
+    assert_eq!(cluster.marks("n4"), [Replicas(Verdict::Unreachable)]);
+    cluster.run_until(secs(40), |cluster| cluster.node_marks() == 1);
     assert!(cluster.notices.is_empty(), "{:?}", cluster.notices);
 }
 
@@ -150,10 +149,10 @@ fn a_follower_reports_the_leaders_host_and_marks_it_first() {
     cluster.kill("n4");
     cluster.run(secs(5));
     assert_eq!(silent_hosts(&cluster), [["n3"]]);
-    assert!(cluster.writes.is_empty());
+    assert_eq!(cluster.decided_marks, []);
     cluster.feed(Input::Leadership(true));
     cluster.run(secs(2));
-    assert_eq!(cluster.marks("n3"), [Verdict::Unreachable]);
+    assert_eq!(cluster.marks("n3"), [Replicas(Verdict::Unreachable)]);
     assert_eq!(cluster.marks("n4"), []);
 }
 
@@ -169,7 +168,7 @@ fn a_follower_without_a_majority_reports_no_host() {
 /// notice.
 #[test]
 fn a_host_that_outlives_its_node_is_reported_once() {
-    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
+    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     for name in ["n3", "n4"] {
         let gone = cluster.node_ref(name);
         cluster.feed(Input::NodeGone(gone));
@@ -187,7 +186,7 @@ fn a_host_that_outlives_its_node_is_reported_once() {
     let notices: Vec<_> = cluster.notices.iter().map(|(_, notice)| notice).collect();
     let node = node_name("n3");
     assert_eq!(notices, [&Notice::NodeDeleted { node }]);
-    assert!(cluster.writes.is_empty());
+    assert_eq!(cluster.decided_marks, []);
 }
 
 fn heard(node: swimlet_protocol::MemberKey) -> Input {
@@ -225,7 +224,7 @@ fn an_isolated_leader_steps_down_once() {
 /// Scenario 16.
 #[test]
 fn accusations_from_before_a_process_pause_cause_no_mark() {
-    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
+    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     for name in ["n1", "n2", "n4"] {
         cluster.accuse(key(Role::Agent, name), "n3", millis(500));
     }
@@ -233,7 +232,7 @@ fn accusations_from_before_a_process_pause_cause_no_mark() {
     cluster.now += secs(60);
     cluster.feed(Input::Wake);
     cluster.run(secs(120));
-    assert!(cluster.writes.is_empty());
+    assert_eq!(cluster.decided_marks, []);
 }
 
 /// Otherwise operators would see a breaker reset without having seen it trip.
@@ -287,7 +286,7 @@ fn a_new_leader_keeps_the_verdict_of_an_already_marked_node() {
         });
         cluster.run(secs(60));
         assert_eq!(cluster.verdict("n3"), Verdict::Unreachable);
-        assert!(cluster.writes.is_empty(), "{:?}", cluster.writes);
+        assert_eq!(cluster.decided_marks, []);
     }
 }
 

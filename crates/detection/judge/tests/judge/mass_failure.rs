@@ -4,9 +4,10 @@ use std::net::IpAddr;
 use std::ops::Range;
 use std::time::Duration;
 
-use swimlet_judge::{Brake, Input, Notice, Output, Profile, Rule, Verdict};
+use swimlet_judge::{Brake, Input, Notice, Output, Profile, Rule, Step, Verdict};
 use swimlet_protocol::{Check, Role};
 
+use super::fake_cluster::Mark::{Node, Replicas};
 use super::fake_cluster::{AgentState, FakeCluster, key, millis, secs};
 
 /// Whether the judge has emitted a notice that the breaker tripped.
@@ -24,10 +25,10 @@ fn one_failed_zone_of_three_is_marked_within_8_s() {
     let failed_at = cluster.now;
     let zone: Vec<usize> = (0..30).filter(|index| index % 3 == 1).collect();
     cluster.update_hosts(zone.clone(), |host| host.power = false);
-    cluster.run_until(secs(20), |cluster| cluster.writes.len() == 10);
+    cluster.run_until(secs(20), |cluster| cluster.marked_nodes() == 10);
     for index in &zone {
         let name = format!("n{index}");
-        assert_eq!(cluster.marks(&name), [Verdict::Unreachable]);
+        assert_eq!(cluster.marks(&name), [Replicas(Verdict::Unreachable)]);
         let took = cluster.marked_after(&name, failed_at).unwrap();
         assert!(took <= secs(8), "{name}: {took:?}");
     }
@@ -35,11 +36,15 @@ fn one_failed_zone_of_three_is_marked_within_8_s() {
     let mut notices = cluster.notices.iter();
     let warning = notices.find(|(_, notice)| *notice == Notice::BrakeOn { brake });
     assert!(
-        warning.is_some_and(|(at, _)| *at < cluster.writes[0].0),
+        warning.is_some_and(|(at, _)| *at < cluster.writes[0].at),
         "the notice precedes the first mark"
     );
     cluster.run(secs(60));
-    assert_eq!(cluster.writes.len(), 10, "healthy zones are untouched");
+    assert_eq!(
+        (cluster.marked_nodes(), cluster.node_marks()),
+        (10, 10),
+        "healthy zones are untouched"
+    );
 }
 
 /// Scenario 19: the quorum does not wait for the agents' next self-check reports.
@@ -50,13 +55,9 @@ fn verifier_replies_count_towards_the_quorum() {
     let (zone, rest): (Vec<usize>, Vec<usize>) = (0..15).partition(|index| index % 3 == 1);
     cluster.update_hosts(zone, |host| host.power = false);
     cluster.update_hosts(rest, |host| host.reports_lost = true);
-    cluster.run_until(secs(10), |cluster| cluster.writes.len() == 5);
-    assert!(
-        cluster
-            .writes
-            .iter()
-            .all(|(at, ..)| at.since(failed_at) > secs(4))
-    );
+    cluster.run_until(secs(10), |cluster| cluster.marked_nodes() == 5);
+    let threshold = Profile::Default.timing(Step::Replicas).threshold;
+    assert!(cluster.writes[0].at.since(failed_at) > threshold);
 }
 
 /// Scenario 19: all observers of some nodes were in the failed zone.
@@ -68,13 +69,17 @@ fn the_rest_of_a_failing_zone_is_verified_without_failure_reports() {
         host.power = false;
     });
     cluster.update_hosts([1, 16, 28], |host| host.unobserved = true);
-    cluster.run_until(secs(20), |cluster| cluster.writes.len() == 10);
+    cluster.run_until(secs(20), |cluster| cluster.marked_nodes() == 10);
     for name in ["n1", "n16", "n28"] {
         let took = cluster.marked_after(name, failed_at).unwrap();
         assert!(took <= secs(9), "{name}: {took:?}");
     }
     cluster.run(secs(60));
-    assert_eq!(cluster.writes.len(), 10, "no live node is marked");
+    assert_eq!(
+        (cluster.marked_nodes(), cluster.node_marks()),
+        (10, 10),
+        "no live node is marked"
+    );
 }
 
 /// Otherwise the leader of a two-zone cluster would lose its quorum by verifying one zone.
@@ -83,7 +88,7 @@ fn a_node_that_is_verified_without_an_accuser_counts_as_alive() {
     let mut cluster = FakeCluster::of(20, &["a", "b"], Profile::Default);
     let failed_at = cluster.now;
     cluster.update_hosts([1, 3, 5, 7, 9, 11], |host| host.power = false);
-    cluster.run_until(secs(20), |cluster| cluster.writes.len() == 6);
+    cluster.run_until(secs(20), |cluster| cluster.marked_nodes() == 6);
     assert!(
         cluster.now.since(failed_at) <= secs(9),
         "{:?}",
@@ -91,42 +96,42 @@ fn a_node_that_is_verified_without_an_accuser_counts_as_alive() {
     );
     assert!(!tripped(&cluster, Brake::Minority));
     cluster.run(secs(60));
-    assert_eq!(cluster.writes.len(), 6);
+    assert_eq!((cluster.marked_nodes(), cluster.node_marks()), (6, 6));
 }
 
 /// Exactly half is no majority, so each mark needs two missed heartbeat periods.
 #[test]
 fn one_failed_zone_of_two_is_marked_after_heartbeats_stop() {
-    let mut cluster = FakeCluster::unaskable(20, &["a", "b"], Profile::Fast);
+    let mut cluster = FakeCluster::unaskable(20, &["a", "b"], Profile::Default);
     let failed_at = cluster.now;
     cluster.update_hosts((0..20).filter(|index| index % 2 == 1), |host| {
         host.power = false;
     });
     cluster.run(secs(15));
-    assert!(cluster.writes.is_empty());
+    assert_eq!(cluster.decided_marks, []);
     assert!(tripped(&cluster, Brake::Minority));
-    cluster.run_until(secs(60), |cluster| cluster.writes.len() == 10);
+    cluster.run_until(secs(60), |cluster| cluster.marked_nodes() == 10);
     assert!(
         cluster
             .writes
             .iter()
-            .all(|(at, ..)| at.since(failed_at) >= secs(20))
+            .all(|write| write.at.since(failed_at) >= secs(20))
     );
     cluster.run(secs(60));
-    assert_eq!(cluster.writes.len(), 10);
+    assert_eq!((cluster.marked_nodes(), cluster.node_marks()), (10, 10));
 }
 
 /// The nodes cannot be asked for a heartbeat, so the evidence is weak.
 #[test]
 fn simultaneous_failures_in_a_single_zone_are_marked_after_heartbeats_stop() {
-    let mut cluster = FakeCluster::unaskable(20, &["a"], Profile::Fast);
+    let mut cluster = FakeCluster::unaskable(20, &["a"], Profile::Default);
     let failed_at = cluster.now;
     cluster.update_hosts(0..4, |host| host.power = false);
-    cluster.run_until(secs(90), |cluster| cluster.writes.len() == 4);
+    cluster.run_until(secs(90), |cluster| cluster.marked_nodes() == 4);
     let fastest = cluster
         .writes
         .iter()
-        .map(|(at, ..)| at.since(failed_at))
+        .map(|write| write.at.since(failed_at))
         .min();
     assert!(fastest >= Some(secs(20)), "{fastest:?}");
     assert!(cluster.decisions.iter().any(
@@ -151,20 +156,20 @@ fn a_leader_stays_if_no_other_aggregator_sees_more() {
     }
     (cluster.outputs).retain(|output| !matches!(output, Output::OpenCases(_)));
     assert!(cluster.outputs.is_empty(), "{:?}", cluster.outputs);
-    assert_eq!(cluster.writes.len(), 20);
+    assert_eq!((cluster.marked_nodes(), cluster.node_marks()), (20, 20));
 }
 
 /// Scenario 33: all agents leave within minutes.
 #[test]
 fn an_uninstall_is_reported_and_marks_nothing() {
-    let mut cluster = FakeCluster::unaskable(20, &["a", "b", "c"], Profile::Fast);
+    let mut cluster = FakeCluster::unaskable(20, &["a", "b", "c"], Profile::Default);
     for index in 0..20 {
         cluster.leave(&format!("n{index}"));
         cluster.run(secs(5));
     }
     assert!(tripped(&cluster, Brake::CoveredByNone));
     cluster.run(secs(900));
-    assert!(cluster.writes.is_empty());
+    assert_eq!(cluster.decided_marks, []);
     assert!(
         cluster.brakes().covered_by_none,
         "the state does not expire"
@@ -197,7 +202,7 @@ fn the_quorum_check_detects_a_partition_before_most_nodes_are_missed() {
     });
     miss_only(&mut cluster, 9..16);
     assert!(cluster.brakes().seen.is_majority(), "it misses 7 of 20");
-    assert_eq!(cluster.writes, []);
+    assert_eq!(cluster.decided_marks, []);
 }
 
 /// Scenario 18, at its end: most nodes are heard again before the suspects are verified again.
@@ -220,7 +225,7 @@ fn rounds_from_a_partition_do_not_mark_a_node_after_it_heals() {
         });
     }
     cluster.run(secs(10));
-    assert_eq!(cluster.writes, []);
+    assert_eq!(cluster.decided_marks, []);
 }
 
 /// Scenario 18: the quorum from when the silence began is no longer valid.
@@ -228,7 +233,8 @@ fn rounds_from_a_partition_do_not_mark_a_node_after_it_heals() {
 fn a_partition_that_begins_during_an_open_case_prevents_the_mark() {
     let mut cluster = FakeCluster::of(24, &["a", "b", "c"], Profile::Default);
     cluster.host("n9").power = false;
-    cluster.run(millis(2_200));
+    cluster.run(secs(1));
+    assert_eq!(cluster.judge.stats().open_cases, 1);
     cluster.host("n9").power = true;
     cluster.update_hosts(9..24, |host| {
         (host.side, host.heartbeats_stopped) = (1, true)
@@ -236,7 +242,7 @@ fn a_partition_that_begins_during_an_open_case_prevents_the_mark() {
     // No observer has reported the other nodes yet.
     cluster.claims = false;
     cluster.run(secs(10));
-    assert_eq!(cluster.writes, []);
+    assert_eq!(cluster.decided_marks, []);
 }
 
 #[test]
@@ -245,9 +251,9 @@ fn without_a_quorum_a_crash_is_marked_once_the_kubelet_is_silent() {
     cluster.update_hosts(0..12, |host| host.frozen_verifier = true);
     cluster.kill("n15");
     cluster.run(secs(10));
-    assert_eq!(cluster.writes, []);
+    assert_eq!(cluster.decided_marks, []);
     cluster.run_until(secs(50), |cluster| !cluster.writes.is_empty());
-    assert_eq!(cluster.marks("n15"), [Verdict::Unreachable]);
+    assert_eq!(cluster.marks("n15"), [Replicas(Verdict::Unreachable)]);
 }
 
 /// An old case is verified only every 10 s, but a quorum check expires within 2 s.
@@ -260,21 +266,21 @@ fn an_old_case_gets_a_new_quorum_check_when_its_hold_ends() {
     cluster.send_node("n15");
     cluster.kill("n15");
     cluster.run(secs(200));
-    assert_eq!(cluster.writes, []);
+    assert_eq!(cluster.decided_marks, []);
     cluster.host("n15").hold = false;
     cluster.send_node("n15");
     cluster.run_until(secs(20), |cluster| !cluster.writes.is_empty());
-    assert_eq!(cluster.marks("n15"), [Verdict::Unreachable]);
+    assert_eq!(cluster.marks("n15"), [Node(Verdict::Unreachable)]);
 }
 
 #[test]
 fn nodes_that_fail_one_by_one_are_marked_even_after_the_quorum_is_lost() {
-    let mut cluster = FakeCluster::of(10, &["a", "b", "c"], Profile::Fast);
+    let mut cluster = FakeCluster::of(10, &["a", "b", "c"], Profile::Default);
     for index in 0..7 {
         cluster.kill(&format!("n{index}"));
         cluster.run(secs(120));
     }
-    assert_eq!(cluster.writes.len(), 7);
+    assert_eq!((cluster.marked_nodes(), cluster.node_marks()), (7, 7));
     let withheld: Vec<Rule> = cluster
         .decisions
         .iter()
@@ -303,7 +309,7 @@ fn a_mass_failure_needs_a_witness_in_every_other_zone() {
     });
     cluster.update_hosts([0, 3, 6, 9], |host| host.power = false);
     cluster.run(secs(100));
-    assert!(cluster.writes.is_empty(), "{:?}", cluster.writes);
+    assert_eq!(cluster.decided_marks, []);
     assert!(
         cluster
             .verdicts("n0")
@@ -312,7 +318,7 @@ fn a_mass_failure_needs_a_witness_in_every_other_zone() {
     cluster.update_hosts((0..30).filter(|index| index % 3 == 2), |host| {
         host.frozen_verifier = false;
     });
-    cluster.run_until(secs(30), |cluster| cluster.writes.len() == 4);
+    cluster.run_until(secs(30), |cluster| cluster.marked_nodes() == 4);
 }
 
 /// An empty cluster in which only zone confirmation holds back many nodes that cannot be asked.
@@ -371,7 +377,7 @@ fn a_zone_that_is_cut_off_only_from_the_leader_must_still_confirm() {
         cluster.send_observers(key(Role::Agent, name));
     }
     cluster.run(secs(30));
-    assert!(cluster.writes.is_empty(), "{:?}", cluster.writes);
+    assert_eq!(cluster.decided_marks, []);
     let withheld = (Verdict::Withheld, Rule::BrakeGraded);
     for name in missed {
         assert!(cluster.verdicts(name).contains(&withheld), "{name}");
@@ -432,7 +438,7 @@ fn zone_confirmation_is_reported_once_while_nodes_come_and_go() {
 fn an_earlier_mass_failure_does_not_delay_a_later_single_crash() {
     let mut cluster = FakeCluster::of(30, &["a", "b", "c"], Profile::Default);
     cluster.update_hosts([0, 3, 6, 9], |host| host.power = false);
-    cluster.run_until(secs(20), |cluster| cluster.writes.len() == 4);
+    cluster.run_until(secs(20), |cluster| cluster.marked_nodes() == 4);
     cluster.run(secs(120));
     assert!(!cluster.brakes().graded);
     cluster.update_hosts((0..30).filter(|index| index % 3 == 2), |host| {
@@ -452,7 +458,7 @@ fn all_six_zones_confirm_a_mass_failure_in_time() {
     let failed_at = cluster.now;
     let rack: Vec<usize> = (19..60).filter(|index| index % 6 == 1).collect();
     cluster.update_hosts(rack.clone(), |host| host.power = false);
-    cluster.run_until(secs(30), |cluster| cluster.writes.len() == rack.len());
+    cluster.run_until(secs(30), |cluster| cluster.marked_nodes() == rack.len());
     assert!(
         tripped(&cluster, Brake::Graded),
         "the failure trips zone confirmation"
@@ -460,7 +466,7 @@ fn all_six_zones_confirm_a_mass_failure_in_time() {
     let slowest = cluster
         .writes
         .iter()
-        .map(|(at, ..)| at.since(failed_at))
+        .map(|write| write.at.since(failed_at))
         .max();
     assert!(slowest <= Some(secs(12)), "{slowest:?}");
 }
@@ -482,7 +488,7 @@ fn a_zone_without_observers_need_not_confirm() {
     for name in ["n10", "n12", "n14", "n16"] {
         cluster.kill(name);
     }
-    cluster.run_until(secs(30), |cluster| cluster.writes.len() == 4);
+    cluster.run_until(secs(30), |cluster| cluster.marked_nodes() == 4);
     assert!(
         tripped(&cluster, Brake::Graded),
         "the failure trips zone confirmation"
@@ -490,7 +496,7 @@ fn a_zone_without_observers_need_not_confirm() {
     let slowest = cluster
         .writes
         .iter()
-        .map(|(at, ..)| at.since(failed_at))
+        .map(|write| write.at.since(failed_at))
         .max();
     assert!(slowest <= Some(secs(12)), "{slowest:?}");
 }
@@ -503,7 +509,7 @@ fn a_zone_whose_verifiers_never_had_a_path_need_not_confirm() {
     });
     let failed_at = cluster.now;
     cluster.update_hosts([0, 3, 6, 9], |host| host.power = false);
-    cluster.run_until(secs(30), |cluster| cluster.writes.len() == 4);
+    cluster.run_until(secs(30), |cluster| cluster.marked_nodes() == 4);
     assert!(
         tripped(&cluster, Brake::Graded),
         "the failure trips zone confirmation"
@@ -511,7 +517,7 @@ fn a_zone_whose_verifiers_never_had_a_path_need_not_confirm() {
     let slowest = cluster
         .writes
         .iter()
-        .map(|(at, ..)| at.since(failed_at))
+        .map(|write| write.at.since(failed_at))
         .max();
     assert!(slowest <= Some(secs(12)), "{slowest:?}");
 }
@@ -520,7 +526,7 @@ fn a_zone_whose_verifiers_never_had_a_path_need_not_confirm() {
 /// must not be counted that way too.
 #[test]
 fn verifier_answers_are_not_counted_twice_in_a_mass_failure() {
-    let mut cluster = FakeCluster::of(120, &["a", "b", "c"], Profile::Fast);
+    let mut cluster = FakeCluster::of(120, &["a", "b", "c"], Profile::Default);
     // Only the sweep notices the failures.
     cluster.claims = false;
     cluster.update_hosts((0..120).filter(|index| index % 2 == 0), |host| {
@@ -550,7 +556,7 @@ fn verifier_answers_are_not_counted_twice_in_a_mass_failure() {
 /// A node's two addresses are split across two datagrams, and the second is lost.
 #[test]
 fn a_verifier_that_checked_only_one_of_two_addresses_is_no_witness() {
-    let mut cluster = FakeCluster::of(60, &["a", "b", "c"], Profile::Fast);
+    let mut cluster = FakeCluster::of(60, &["a", "b", "c"], Profile::Default);
     for index in 0..21_u8 {
         let name = format!("n{index}");
         let host = cluster.host(&name);
@@ -608,6 +614,7 @@ fn few_nodes_of_a_partitioned_minority_are_marked() {
         cluster.run(secs(offset));
         cluster.update_hosts((0..9).map(|index| index * 3 + 1), |host| host.side = 1);
         cluster.run(secs(120));
+        assert_eq!(cluster.node_marks(), 0, "{offset}");
         marks += cluster.writes.len();
     }
     assert!(marks <= 10, "{marks} of 90 live nodes were marked");

@@ -171,7 +171,7 @@ fn a_member_without_a_heard_age_leaves_its_node_unmonitored() {
         cluster.accuse(key(Role::Agent, "n1"), name, secs(1));
     }
     cluster.run(secs(100));
-    assert!(cluster.writes.is_empty());
+    assert_eq!(cluster.decided_marks, []);
     assert_eq!(cluster.verdict("n3"), Verdict::Unmonitored);
     assert_eq!(cluster.verdict("n4"), Verdict::Unmonitored);
     // With an age the node is monitored, and the sweep opens a case for it.
@@ -207,7 +207,7 @@ fn a_graceful_leave_before_the_node_is_listed_is_remembered() {
     cluster.feed(Input::Leadership(true));
     cluster.run(secs(60));
     assert_eq!(cluster.verdict("n3"), Verdict::Left);
-    assert!(cluster.writes.is_empty());
+    assert_eq!(cluster.decided_marks, []);
 }
 
 /// Otherwise the agents of deleted Nodes would fill the member map.

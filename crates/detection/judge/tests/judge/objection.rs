@@ -33,9 +33,7 @@ fn a_node_that_renews_its_lease_keeps_its_pods_whenever_it_loses_its_peers() {
     for obstacle in OBSTACLES {
         for phase in 0..10 {
             let mut cluster = cluster_with(obstacle);
-            let mut policy = Policy::new(Mode::Enforce, Profile::Default);
-            policy.node_mark_delay = secs(phase % 2 * 40);
-            cluster.set_policy("n4", Some(policy));
+
             cluster.run(secs(phase));
             cluster.host("n4").side = 1;
             cluster.run(secs(20));
@@ -61,7 +59,7 @@ fn without_a_request_a_crash_is_marked_after_one_missed_renewal_or_the_grace_per
 fn the_wait_is_reported_only_while_it_holds_back_a_mark() {
     let mut cluster = cluster_with(OBSTACLES[0]);
     cluster.kill("n4");
-    for (seconds, waits) in [(3, false), (5, true), (7, false)] {
+    for (seconds, waits) in [(2, false), (6, true), (7, false)] {
         cluster.run(secs(seconds));
         let awaits = cluster
             .judge
@@ -107,7 +105,7 @@ fn a_full_pool_holds_a_dead_node_without_a_lease_or_requests_only_for_the_grace_
         let host = cluster.host("n4");
         (host.lease, host.power, host.kubelet) = (None, power, kubelet);
         cluster.run(secs(50));
-        assert_eq!(cluster.writes, []);
-        cluster.run_until(secs(15), |cluster| cluster.writes.len() == 1);
+        assert_eq!(cluster.decided_marks, []);
+        cluster.run_until(secs(15), |cluster| cluster.node_marks() == 1);
     }
 }

@@ -6,7 +6,7 @@ use swimlet_judge::{
 };
 use swimlet_protocol::Role;
 
-use super::delay::{after_a_crash, delayed};
+use super::delay::after_a_crash;
 use super::fake_cluster::{FakeCluster, Kubelet, key, millis, node_name, secs};
 
 fn healthy() -> FakeCluster {
@@ -18,30 +18,6 @@ fn has_had(cluster: &FakeCluster, order: swimlet_judge::PodOrder) -> bool {
 }
 
 #[test]
-fn a_delay_brings_the_replicas_forward_but_never_the_node() {
-    for (profile, delay, replicas, node) in [
-        (Profile::Default, 40, 2..4, 40..43),
-        (Profile::Default, 1, 2..4, 4..6),
-        (Profile::Default, 0, 4..6, 4..6),
-        (Profile::Fast, 0, 2..4, 2..4),
-        (Profile::Cautious, 40, 15..17, 40..43),
-    ] {
-        let (mut cluster, mut policy) = (healthy(), delayed(Mode::Enforce));
-        (policy.profile, policy.node_mark_delay) = (profile, secs(delay));
-        cluster.set_policy("n3", Some(policy));
-        let failed_at = cluster.now;
-        cluster.kill("n3");
-        cluster.run(secs(45));
-        let ordered = cluster.orders[0].0.since(failed_at);
-        let marked = cluster.marked_after("n3", failed_at).unwrap();
-        let case = format!("{profile:?} with {delay} s: {ordered:?}, {marked:?}");
-        assert!(replicas.contains(&ordered.as_secs()), "{case}");
-        assert!(node.contains(&marked.as_secs()), "{case}");
-        assert_eq!(cluster.order("n3"), Mark);
-    }
-}
-
-#[test]
 fn the_leaders_stalls_lengthen_the_delay_but_do_not_restart_it() {
     let mut cluster = after_a_crash(Mode::Enforce);
     let failed_at = cluster.now.before(secs(10));
@@ -49,14 +25,14 @@ fn the_leaders_stalls_lengthen_the_delay_but_do_not_restart_it() {
         cluster.stop(secs(2));
         cluster.run(secs(13));
     }
-    let marked = cluster.marked_after("n3", failed_at).unwrap();
+    let marked = cluster.node_marked_after("n3", failed_at).unwrap();
     assert!((secs(45)..secs(50)).contains(&marked), "{marked:?}");
 }
 
 #[test]
 fn an_announced_shutdown_ends_the_delay_once_the_host_is_silent() {
     let mut cluster = healthy();
-    cluster.set_policy("n3", Some(delayed(Mode::Enforce)));
+
     let host = cluster.host("n3");
     host.lifecycle = vec![Lifecycle::GracefulNodeShutdownInProgress];
     host.ready.as_mut().unwrap().status = ReadyStatus::False;
@@ -67,7 +43,7 @@ fn an_announced_shutdown_ends_the_delay_once_the_host_is_silent() {
     let off_at = cluster.now;
     cluster.kill("n3");
     cluster.run(secs(10));
-    assert!(cluster.marked_after("n3", off_at).unwrap() >= secs(4));
+    assert!(cluster.node_marked_after("n3", off_at).unwrap() >= secs(4));
 }
 
 #[test]
@@ -89,13 +65,13 @@ fn replicas_are_restored_within_a_second_of_their_host() {
     cluster.run(secs(35));
     let orders = Vec::from_iter(cluster.orders.iter().map(|it| it.2));
     assert_eq!(orders, [Mark, Wait, Restore, Leave]);
-    assert!(cluster.writes.is_empty());
+    assert_eq!(cluster.node_marks(), 0);
 }
 
 #[test]
 fn with_restores_off_the_pods_of_a_host_that_is_back_are_left_to_its_kubelet() {
     let mut cluster = FakeCluster::configured(|config| config.restores_pods = false);
-    cluster.set_policy("n3", Some(delayed(Mode::Enforce)));
+
     cluster.kill("n3");
     cluster.run(secs(10));
     cluster.host("n3").power = true;
@@ -111,7 +87,7 @@ fn an_old_packet_restores_nothing() {
     cluster.feed(Input::Heard { node, age });
     cluster.run(secs(60));
     assert!(has_had(&cluster, Wait) && !has_had(&cluster, Restore));
-    assert_eq!(cluster.marks("n3"), [Verdict::Unreachable]);
+    assert_eq!(cluster.node_marks(), 1);
 }
 
 #[test]
@@ -184,7 +160,7 @@ fn the_pods_under_our_mark_are_marked_again_when_the_node_fails_again() {
         cluster.run(secs(1));
         fail(&mut cluster);
         cluster.run_until(secs(35), |cluster| cluster.order("n3") == Mark);
-        assert_eq!(cluster.marks("n3").len(), 1);
+        assert_eq!(cluster.writes.len(), 2, "one for each step");
     }
 }
 

@@ -2,6 +2,7 @@
 
 use swimlet_judge::{Input, Limit, Mode, Percent, Policy, Profile, Rule, Step, Verdict};
 
+use super::fake_cluster::Mark::{Node, Replicas};
 use super::fake_cluster::{FakeCluster, secs};
 
 fn enforce(profile: Profile) -> Policy {
@@ -21,7 +22,7 @@ fn with_limit(limit: Limit) -> FakeCluster {
 
 #[test]
 fn a_new_leader_waits_one_detection_of_each_nodes_profile() {
-    let mut cluster = FakeCluster::of(30, &["a", "b", "c"], Profile::Fast);
+    let mut cluster = FakeCluster::of(30, &["a", "b", "c"], Profile::Default);
     cluster.set_policy("n11", Some(enforce(Profile::Cautious)));
     cluster.feed(Input::Leadership(false));
     cluster.update_hosts(10..12, |host| host.power = false);
@@ -30,21 +31,22 @@ fn a_new_leader_waits_one_detection_of_each_nodes_profile() {
     cluster.feed(Input::Leadership(true));
     cluster.run(secs(30));
     let took = |name| cluster.marked_after(name, elected).unwrap();
-    assert!(took("n10") < Profile::Default.timing(Step::Node).settling);
-    assert!(took("n11") >= Profile::Cautious.timing(Step::Node).settling);
+    let wait = |profile: Profile| profile.timing(Step::Replicas).settling;
+    assert!(took("n10") <= wait(Profile::Default) + secs(2));
+    assert!(took("n11") >= wait(Profile::Cautious));
 }
 
 #[test]
 fn an_open_case_continues_under_a_new_profile() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     cluster.kill("n3");
-    cluster.run(secs(3));
+    cluster.run(secs(2));
     cluster.set_policy("n3", Some(enforce(Profile::Cautious)));
-    cluster.run(secs(7));
-    assert_eq!(cluster.writes, []);
+    cluster.run(secs(8));
+    assert_eq!(cluster.decided_marks, []);
     cluster.set_policy("n3", None);
     cluster.run(secs(2));
-    assert_eq!(cluster.marks("n3"), [Verdict::Unreachable]);
+    assert_eq!(cluster.marks("n3"), [Replicas(Verdict::Unreachable)]);
 }
 
 #[test]
@@ -132,7 +134,7 @@ fn an_observed_node_does_not_use_up_the_limit_of_an_enforced_pool() {
     assert_eq!(cluster.verdict("n0"), Verdict::Unreachable);
     cluster.kill("n13");
     cluster.run(secs(10));
-    assert_eq!(cluster.marks("n13"), [Verdict::Unreachable]);
+    assert_eq!(cluster.marks("n13"), [Replicas(Verdict::Unreachable)]);
 }
 
 #[test]
@@ -149,7 +151,7 @@ fn a_node_that_recovers_frees_its_place_in_the_limit() {
     cluster.host("n0").power = true;
     cluster.report_status("n0", swimlet_judge::ReadyStatus::True);
     cluster.run(secs(3));
-    assert_eq!(cluster.marks("n1"), [Verdict::Unreachable]);
+    assert_eq!(cluster.marks("n1"), [Replicas(Verdict::Unreachable)]);
 }
 
 #[test]
@@ -164,5 +166,5 @@ fn without_leases_a_dead_node_above_the_limit_is_still_marked() {
         [(Verdict::Withheld, Rule::PoolLimit)]
     );
     cluster.run_until(secs(900), |cluster| !cluster.writes.is_empty());
-    assert_eq!(cluster.marks("n1"), [Verdict::Unreachable]);
+    assert_eq!(cluster.marks("n1"), [Node(Verdict::Unreachable)]);
 }

@@ -9,7 +9,10 @@ use swimlet_judge::{
 };
 use swimlet_protocol::{AgentAnswer, Answer, Bounded, PortAnswer, Role, Verified};
 
-use super::fake_cluster::{AgentState, FakeCluster, Kubelet, key, millis, node_name, secs};
+use super::fake_cluster::Mark::{Node, Replicas};
+use super::fake_cluster::{
+    AgentState, FakeCluster, Kubelet, REPLICAS_LEAVE, key, millis, node_name, secs,
+};
 
 /// How the judge learns of its pause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,38 +44,46 @@ impl FakeCluster {
             }
         }
     }
-
-    /// The node of each decision to mark.
-    fn decided_marks(&self) -> Vec<String> {
-        self.decisions
-            .iter()
-            .filter(|(_, decision)| decision.verdict.reason().is_some())
-            .map(|(_, decision)| decision.node.name.as_str().to_owned())
-            .collect()
-    }
 }
 
-/// The node is silent for two full rounds and recovers while the judge is paused, so its answers
-/// are lost.
+/// The node is silent for up to two full rounds and recovers while the judge is paused, so its
+/// answers are lost.
 #[test]
 fn a_threshold_that_expires_during_a_pause_causes_no_mark() {
-    for profile in [Profile::Default, Profile::Fast] {
+    for silent in [millis(1_500), millis(2_400)] {
         for signal in ALL_SIGNALS {
-            let mut cluster = FakeCluster::of(12, &["a", "b", "c"], profile);
+            let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
             // Rule out a heartbeat or a quick verifier reply as the reason for no mark.
             cluster.host("n3").heartbeats_stopped = true;
             cluster.verifier_latency = millis(400);
             cluster.host("n3").side = 1;
-            let silent = profile.round_interval() * 2 + secs(1);
-            let silent = silent.min(profile.timing(Step::Node).threshold + millis(500));
+
             cluster.run(silent);
-            assert!(cluster.decided_marks().is_empty(), "{profile:?}: too early");
+            assert!(cluster.decided_marks.is_empty(), "{silent:?}: too early");
             cluster.host("n3").side = 0;
             cluster.pause(secs(6), signal);
             cluster.run(secs(60));
-            assert_eq!(cluster.decided_marks(), [""; 0], "{profile:?}, {signal:?}");
+            assert_eq!(cluster.decided_marks, [], "{silent:?}, {signal:?}");
             assert_eq!(cluster.verdict("n3"), Verdict::Alive);
         }
+    }
+}
+
+#[test]
+fn a_delay_that_ends_during_a_pause_marks_no_node_that_is_back() {
+    for signal in ALL_SIGNALS {
+        let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
+        cluster.kill("n3");
+        cluster.run(secs(39));
+        // Only peers show that the host is back.
+        let host = cluster.host("n3");
+        (host.power, host.heartbeats_stopped) = (true, true);
+        cluster.verifier_latency = millis(400);
+        cluster.pause(secs(6), signal);
+        cluster.run(secs(45));
+        let decided = Vec::from_iter(cluster.decided_marks.iter().map(|it| it.mark));
+        assert_eq!(decided, [Replicas(Verdict::Unreachable)], "{signal:?}");
+        assert!(cluster.was_restored("n3"), "{signal:?}");
     }
 }
 
@@ -90,7 +101,7 @@ fn evidence_from_before_a_pause_never_suffices() {
         let standing = cluster.judge.standing(&node_name("n3")).unwrap();
         assert!(standing.suspected && standing.accusers == 0, "{signal:?}");
         cluster.run(secs(60));
-        assert_eq!(cluster.decided_marks(), [""; 0], "{signal:?}");
+        assert_eq!(cluster.decided_marks, [], "{signal:?}");
     }
 }
 
@@ -100,13 +111,13 @@ fn a_dead_node_is_marked_one_detection_interval_after_a_pause() {
         for signal in ALL_SIGNALS {
             let mut cluster = FakeCluster::of(12, &["a", "b", "c"], profile);
             cluster.kill("n3");
-            cluster.run(profile.timing(Step::Node).threshold.min(secs(3)));
-            assert!(cluster.decided_marks().is_empty());
+            cluster.run(profile.timing(Step::Replicas).threshold.min(secs(3)));
+            assert!(cluster.decided_marks.is_empty());
             cluster.pause(secs(6), signal);
             let resumed = cluster.now;
             cluster.run_until(secs(60), |cluster| !cluster.marks("n3").is_empty());
             let took = cluster.marked_after("n3", resumed).unwrap();
-            let detection = profile.timing(Step::Node).settling;
+            let detection = profile.timing(Step::Replicas).settling;
             assert!(
                 (detection..=detection + millis(500)).contains(&took),
                 "{profile:?}, {signal:?}: {took:?}"
@@ -123,15 +134,16 @@ fn a_dropped_sign_of_life_restarts_only_the_evidence_against_its_node() {
     let mut cluster = FakeCluster::of(30, &["a", "b", "c"], Profile::Default);
     cluster.kill("n3");
     cluster.kill("n4");
-    cluster.run(secs(3));
+    cluster.run(secs(2));
     let dropped_at = cluster.now;
     cluster
         .judge
         .handle(dropped_at, Input::SignOfLifeDropped(key(Role::Agent, "n3")));
     cluster.run_until(secs(60), |cluster| !cluster.marks("n3").is_empty());
-    assert_eq!(cluster.decided_marks(), ["n4", "n3"]);
-    let detection = Profile::Default.timing(Step::Node).settling;
-    assert!(cluster.marked_after("n4", dropped_at).unwrap() < secs(3));
+    let decided = Vec::from_iter(cluster.decided_marks.iter().map(|it| &it.node));
+    assert_eq!(decided, ["n4", "n3"]);
+    let detection = Profile::Default.timing(Step::Replicas).settling;
+    assert!(cluster.marked_after("n4", dropped_at).unwrap() < secs(2));
     assert!(cluster.marked_after("n3", dropped_at).unwrap() >= detection);
     let (_, decision) = cluster.decisions.last().unwrap();
     assert!(decision.evidence.began >= dropped_at);
@@ -145,7 +157,11 @@ fn a_crash_during_a_pause_is_marked_after_it() {
     cluster.pause(secs(30), PauseSignal::LateCall);
     cluster.run_until(secs(15), |cluster| !cluster.marks("n3").is_empty());
     cluster.run(secs(60));
-    assert_eq!(cluster.decided_marks(), ["n3"]);
+    assert_eq!(
+        cluster.marks("n3"),
+        [Replicas(Verdict::Unreachable), Node(Verdict::Unreachable)]
+    );
+    assert_eq!(cluster.decided_marks.len(), 2);
 }
 
 /// A loaded machine is always a few tenths of a second late.
@@ -154,12 +170,12 @@ fn a_call_less_than_a_second_late_is_not_a_pause() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     let failed_at = cluster.now;
     cluster.kill("n3");
-    cluster.run(secs(3));
+    cluster.run(secs(2));
     let due = cluster.judge.next_wake().unwrap();
     cluster.stop((due + LATE_MAX).since(cluster.now) - millis(20));
     cluster.run_until(secs(60), |cluster| !cluster.marks("n3").is_empty());
     let took = cluster.marked_after("n3", failed_at).unwrap();
-    assert!(took <= secs(7), "{took:?}");
+    assert!(took <= REPLICAS_LEAVE.end + LATE_MAX, "{took:?}");
     assert_eq!(cluster.judge.stats().suspensions, 0);
     let due = cluster.judge.next_wake().unwrap();
     cluster.stop((due + LATE_MAX).since(cluster.now) + millis(20));
@@ -175,7 +191,7 @@ fn queued_inputs_are_handled_before_a_late_tick() {
     cluster.kill("n3");
     cluster.run_until(secs(10), |cluster| cluster.lease_reads == 2);
     assert!(
-        cluster.decided_marks().is_empty(),
+        cluster.decided_marks.is_empty(),
         "the Lease read is in flight"
     );
     cluster.stop(LATE_LOOK + millis(200));
@@ -188,7 +204,7 @@ fn queued_inputs_are_handled_before_a_late_tick() {
             may_have_ended: false,
         },
     });
-    assert_eq!(cluster.decided_marks(), [""; 0]);
+    assert_eq!(cluster.decided_marks, []);
     cluster.host("n3").power = true;
     cluster.feed(Input::Claim {
         accuser: key(Role::Agent, "n1"),
@@ -198,7 +214,7 @@ fn queued_inputs_are_handled_before_a_late_tick() {
         health: 0,
     });
     cluster.run(secs(30));
-    assert_eq!(cluster.decided_marks(), [""; 0]);
+    assert_eq!(cluster.decided_marks, []);
 }
 
 /// The judge must still tick if it is only ever called every half second.
@@ -257,7 +273,7 @@ fn a_pause_does_not_count_towards_a_dead_kubelets_grace_period() {
         cluster.run_until(secs(120), |cluster| !cluster.marks("n3").is_empty());
         let took = cluster.marked_after("n3", resumed).unwrap();
         assert!(took >= IN_TREE_GRACE, "{signal:?}: {took:?}");
-        assert_eq!(cluster.marks("n3"), [Verdict::KubeletDown]);
+        assert_eq!(cluster.marks("n3"), [Node(Verdict::KubeletDown)]);
     }
 }
 
@@ -272,8 +288,8 @@ fn a_heartbeat_before_a_pause_still_refutes_the_evidence() {
         cluster.report_status("n3", ReadyStatus::True);
         cluster.run(millis(500));
         cluster.pause(secs(6), signal);
-        cluster.run(Profile::Default.timing(Step::Node).settling + secs(5));
-        assert_eq!(cluster.decided_marks(), [""; 0], "{signal:?}");
+        cluster.run(secs(12));
+        assert_eq!(cluster.decided_marks, [], "{signal:?}");
         assert_eq!(cluster.verdict("n3"), Verdict::MeshCutOff, "{signal:?}");
         // The node is marked if no further heartbeat arrives.
         cluster.run_until(secs(60), |cluster| !cluster.marks("n3").is_empty());
@@ -304,8 +320,7 @@ fn a_pause_does_not_count_towards_the_zone_confirmation_window() {
 fn a_marked_node_keeps_its_verdict_across_a_pause() {
     for signal in ALL_SIGNALS {
         let mut cluster = FakeCluster::of(6, &["a", "b", "c"], Profile::Default);
-        cluster.kill("n3");
-        cluster.run_until(secs(10), |cluster| !cluster.marks("n3").is_empty());
+        cluster.kill_and_await_node_mark("n3");
         cluster.run(secs(10));
         let name = node_name("n3");
         let since = cluster.judge.standing(&name).unwrap().since;
@@ -332,7 +347,7 @@ fn agents_get_time_to_report_after_a_pause() {
         assert_eq!(cluster.judge.stats().rounds, rounds, "no case was opened");
         assert!(cluster.outputs.is_empty(), "{:?}", cluster.outputs);
         assert!(cluster.notices.is_empty(), "{:?}", cluster.notices);
-        assert!(cluster.decided_marks().is_empty());
+        assert!(cluster.decided_marks.is_empty());
     }
 }
 
@@ -340,13 +355,12 @@ fn agents_get_time_to_report_after_a_pause() {
 #[test]
 fn a_contact_within_the_longest_failure_threshold_is_a_sign_of_life() {
     let subject = key(Role::Agent, "n1");
+    let longest = Profile::Cautious.timing(Step::Node).threshold;
     let answer = Answer {
         index: 0,
         subject,
         agent: AgentAnswer::Silent,
-        agent_reached_ms: Some(
-            Profile::Cautious.timing(Step::Node).threshold.as_millis() as u32 - 1,
-        ),
+        agent_reached_ms: Some(longest.as_millis() as u32 - 1),
         port: PortAnswer::Silent,
         port_baseline: true,
     };

@@ -5,6 +5,7 @@ use std::time::Duration;
 use swimlet_judge::{Input, MemberChange, Notice, Output, Profile, ProofStatus, Rule, Verdict};
 use swimlet_protocol::{Check, Role};
 
+use super::fake_cluster::Mark::{Node, Replicas};
 use super::fake_cluster::{AgentState, FakeCluster, key, node_name, secs};
 
 /// Nodes without Leases whose proof checks pass.
@@ -79,7 +80,7 @@ fn a_kubelet_that_alone_loses_the_api_server_is_marked_50_s_after_its_first_fail
     assert_eq!(cluster.requests, [], "a cached denial is still proof");
     let failed = cluster.now;
     run(&mut cluster, 60, &["n5"]);
-    assert_eq!(cluster.marks("n5"), [Verdict::ApiCutOff]);
+    assert_eq!(cluster.marks("n5"), [Node(Verdict::ApiCutOff)]);
     let took = cluster.marked_after("n5", failed).unwrap();
     assert!((secs(50)..secs(53)).contains(&took), "{took:?}");
 }
@@ -136,7 +137,7 @@ fn an_old_pass_from_a_returning_agent_does_not_restart_the_grace_period() {
         failing: Some(Duration::ZERO),
     });
     run_with(&mut cluster, 15, others);
-    assert!(cluster.marked_after("n5", failed).is_some());
+    assert!(cluster.node_marked_after("n5", failed).is_some());
 }
 
 #[test]
@@ -148,19 +149,19 @@ fn a_check_that_fails_on_a_live_node_marks_nothing() {
         }
         cluster.host("n6").reported_checks = Some((Check::Passing, Check::Failing));
         run(&mut cluster, 300, &["n5", "n6"]);
-        assert_eq!(cluster.writes, []);
+        assert_eq!(cluster.decided_marks, []);
         assert_eq!(cluster.requests.is_empty(), !askable);
     }
 }
 
 #[test]
 fn an_agent_that_wrongly_finds_its_kubelet_dead_is_refuted_by_the_echo() {
-    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
+    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     let host = cluster.host("n5");
     host.lease_duration = secs(7_200);
     host.reported_checks = Some((Check::Failing, Check::Passing));
     cluster.run(secs(300));
-    assert_eq!(cluster.writes, []);
+    assert_eq!(cluster.decided_marks, []);
 }
 
 #[test]
@@ -169,8 +170,11 @@ fn a_shared_cause_is_reported_and_holds_back_all_but_a_crash() {
     cluster.update_hosts(5..8, |host| host.heartbeats_stopped = true);
     cluster.kill("n9");
     run(&mut cluster, 200, &["n5", "n6", "n7"]);
-    assert_eq!(cluster.writes.len(), 1);
-    assert_eq!(cluster.marks("n9"), [Verdict::Unreachable]);
+    assert_eq!(cluster.marked_nodes(), 1);
+    assert_eq!(
+        cluster.marks("n9"),
+        [Replicas(Verdict::Unreachable), Node(Verdict::Unreachable)]
+    );
     assert_eq!(cluster.judge.shared_cause(), Some(3));
     assert_eq!(
         cluster.verdicts("n5"),
@@ -194,7 +198,7 @@ fn nodes_without_an_agent_pod_count_neither_for_nor_against_a_shared_cause() {
     cluster.update_hosts(5..8, |host| host.heartbeats_stopped = true);
     run(&mut cluster, 100, &["n5", "n6", "n7"]);
     assert_eq!(cluster.judge.shared_cause(), Some(3));
-    assert_eq!(cluster.writes, []);
+    assert_eq!(cluster.decided_marks, []);
 }
 
 /// Nodes without Leases whose agents answer each request for their proof check, and nothing else.
@@ -252,7 +256,7 @@ fn silent_nodes_are_not_marked_right_after_the_pause_annotation_is_removed() {
     cluster.run(secs(120));
     cluster.feed(Input::Paused(false));
     cluster.run(secs(3));
-    assert_eq!(cluster.writes, []);
+    assert_eq!(cluster.decided_marks, []);
 }
 
 #[test]
@@ -263,5 +267,5 @@ fn a_silent_node_that_was_not_ready_is_marked_without_witnesses() {
     cluster.aggregators.clear();
     cluster.kill("n5");
     run(&mut cluster, 85, &[]);
-    assert_eq!(cluster.marks("n5"), [Verdict::HeartbeatSilent]);
+    assert_eq!(cluster.marks("n5"), [Node(Verdict::HeartbeatSilent)]);
 }

@@ -2,7 +2,8 @@
 
 use swimlet_judge::{AgentPod, Input, Profile, ReadyStatus, RequestStatus, Verdict, Wait};
 
-use super::fake_cluster::{FakeCluster, node_name, secs};
+use super::fake_cluster::Mark::{Node, Replicas};
+use super::fake_cluster::{FakeCluster, REPLICAS_LEAVE, node_name, secs};
 
 fn pod(generation: u64, requested: u64, observed: u64) -> AgentPod {
     AgentPod {
@@ -35,7 +36,7 @@ fn a_missing_echo_does_not_count_while_controls_go_unanswered() {
     cluster.update_hosts(0..20, |host| host.deaf_watch = true);
     cluster.update_hosts(15..19, |host| host.power = false);
     cluster.run(secs(120));
-    assert_eq!(cluster.writes, []);
+    assert_eq!(cluster.decided_marks, []);
     let status = status(&cluster, "n15");
     assert!(
         matches!(status, RequestStatus::Unanswered { counts: false, .. }),
@@ -54,9 +55,13 @@ fn a_kubelet_that_refuted_the_witnesses_may_echo_late_but_is_marked_within_25_s(
         });
         cluster.host("n15").deaf_watch = true;
         cluster.run(secs(21));
-        assert_eq!(cluster.writes, [], "{profile:?}");
+        assert_eq!(cluster.decided_marks, [], "{profile:?}");
         cluster.run(secs(4));
-        assert_eq!(cluster.marks("n15"), [Verdict::Unreachable], "{profile:?}");
+        assert_eq!(
+            cluster.marks("n15"),
+            [Replicas(Verdict::Unreachable)],
+            "{profile:?}"
+        );
     }
 }
 
@@ -74,7 +79,10 @@ fn an_old_kubelet_is_not_asked() {
     cluster.run(secs(60));
     assert_eq!(status(&cluster, "n15"), RequestStatus::Unsupported);
     assert_eq!(cluster.marks("n15"), []);
-    assert_eq!(cluster.marks("n16"), [Verdict::Unreachable]);
+    assert_eq!(
+        cluster.marks("n16"),
+        [Replicas(Verdict::Unreachable), Node(Verdict::Unreachable)]
+    );
 }
 
 #[test]
@@ -85,7 +93,7 @@ fn a_kubelet_that_sends_other_heartbeats_gets_the_whole_grace_period() {
     cluster.run(secs(8));
     cluster.report_status("n15", ReadyStatus::True);
     cluster.run(secs(55));
-    assert_eq!(cluster.marks("n15").len(), 1);
+    assert_eq!(cluster.marks("n15"), [Replicas(Verdict::Unreachable)]);
     assert_eq!(cluster.verdict("n15"), Verdict::MeshCutOff);
     cluster.kill("n15");
     cluster.run_until(secs(85), |cluster| cluster.marks("n15").len() == 2);
@@ -100,7 +108,7 @@ fn no_circuit_breaker_is_lifted_for_50_s_after_an_api_server_was_lost() {
         }
         cluster.update_hosts(7..20, |host| host.power = false);
         cluster.run(secs(after));
-        cluster.writes.len()
+        cluster.marked_nodes()
     };
     assert_eq!((marked(false, 14), marked(false, 35)), (0, 13));
     assert_eq!((marked(true, 49), marked(true, 60)), (0, 13));
@@ -144,7 +152,7 @@ fn a_dead_node_is_marked_although_its_pods_observed_generation_is_ahead() {
     cluster.send_pod("n15");
     cluster.host("n15").power = false;
     cluster.run(secs(60));
-    assert_eq!(cluster.marks("n15"), [Verdict::Unreachable]);
+    assert_eq!(cluster.marks("n15"), [Node(Verdict::Unreachable)]);
 }
 
 #[test]
@@ -159,7 +167,7 @@ fn a_failed_request_does_not_delay_the_mark() {
     cluster.denies_requests = false;
     cluster.run(secs(20));
     let time = cluster.marked_after("n4", crashed).expect("a mark");
-    assert!(time <= secs(6), "{time:?}");
+    assert!(time <= REPLICAS_LEAVE.end + secs(1), "{time:?}");
 }
 
 #[test]

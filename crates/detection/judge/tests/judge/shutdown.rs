@@ -33,7 +33,7 @@ fn an_earlier_lease_renewal_does_not_delay_the_mark() {
             cluster.run(secs(after));
             cluster.kill("n5");
             cluster.run(secs(10));
-            assert_eq!(cluster.marks("n5").len(), 1, "{after} s, {latency} ms");
+            assert_eq!(cluster.node_marks(), 1, "{after} s, {latency} ms");
         }
     }
 }
@@ -46,5 +46,5 @@ fn the_condition_is_no_announcement_while_the_kubelet_reports_ready() {
     cluster.run(secs(5));
     cluster.host("n5").side = 1;
     cluster.run(secs(60));
-    assert_eq!(cluster.marks("n5"), []);
+    assert_eq!(cluster.decided_marks, []);
 }

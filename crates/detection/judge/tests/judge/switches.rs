@@ -25,7 +25,7 @@ fn without_verification_accusations_alone_mark_a_live_node() {
             }
             cluster.run(secs(1));
         }
-        cluster.writes.len()
+        cluster.marked_nodes()
     });
     assert_eq!(with, 0);
     assert!(without > 0);
@@ -45,7 +45,7 @@ fn without_the_baseline_a_path_that_never_worked_marks_a_live_node() {
         (closed.mesh_blocked, closed.port_blocked) = (true, true);
         closed.heartbeats_stopped = true;
         cluster.run(secs(60));
-        cluster.writes.len()
+        cluster.marked_nodes()
     });
     assert_eq!((with, without), (0, 1));
 }
@@ -66,7 +66,7 @@ fn without_distinct_accusers_one_witness_marks_a_live_node() {
         let isolated = cluster.host("n3");
         (isolated.side, isolated.heartbeats_stopped) = (1, true);
         cluster.run(secs(60));
-        cluster.writes.len()
+        cluster.marked_nodes()
     });
     assert_eq!((with, without), (0, 1));
 }
@@ -78,7 +78,7 @@ fn without_the_quorum_breaker_a_minority_marks_nodes() {
         let mut cluster = FakeCluster::with_switches(60, &["a", "b", "c"], switches);
         cluster.update_hosts(0..31, |host| host.power = false);
         cluster.run(secs(12));
-        cluster.writes.len()
+        cluster.marked_nodes()
     });
     assert_eq!(with, 0);
     assert!(without > 0);
@@ -94,7 +94,7 @@ fn without_zone_confirmation_a_mass_failure_is_marked_unconfirmed() {
         });
         cluster.update_hosts([0, 3, 6, 9], |host| host.power = false);
         cluster.run(secs(12));
-        cluster.writes.len()
+        cluster.marked_nodes()
     });
     assert_eq!((with, without), (0, 4));
 }
@@ -105,7 +105,7 @@ fn without_the_pool_limit_a_pool_exceeds_it_on_witnesses_alone() {
     let (with, without) = with_and_without(off, |switches| {
         let mut cluster = FakeCluster::with_switches(30, &["a", "b", "c"], switches);
         for name in ["n3", "n4"] {
-            let policy = Policy::new(Mode::Enforce, Profile::Fast).in_pool(
+            let policy = Policy::new(Mode::Enforce, Profile::Default).in_pool(
                 "db",
                 Limit::Count(1),
                 Mode::Enforce,
@@ -114,7 +114,7 @@ fn without_the_pool_limit_a_pool_exceeds_it_on_witnesses_alone() {
             cluster.kill(name);
         }
         cluster.run(secs(12));
-        cluster.writes.len()
+        cluster.marked_nodes()
     });
     assert_eq!((with, without), (1, 2));
 }

@@ -1,22 +1,32 @@
 //! A queued decision is withdrawn as soon as anything forbids its write.
 
 use swimlet_judge::{
-    ApiHealth, Input, Profile, ReadyStatus, Rule, Verdict, WatchHealth, WriteOutcome,
+    ApiHealth, Input, Profile, ReadyStatus, Rule, Step, Verdict, WatchHealth, WriteOutcome,
 };
 use swimlet_protocol::Role;
 
-use super::fake_cluster::{FakeCluster, key, millis, secs};
+use super::fake_cluster::{FakeCluster, NODE_FOLLOWS, key, millis, secs};
 
-/// A cluster in which `n3` has crashed, and the decision to mark it is queued at a slow writer.
-fn with_queued_decision() -> FakeCluster {
+const STEPS: [Step; 2] = [Step::Replicas, Step::Node];
+
+/// A cluster in which `n3` has crashed, and the decision for this step is queued at a slow writer. The
+/// record of an earlier step is cleared.
+fn with_queued_decision(step: Step) -> FakeCluster {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
-    cluster.writer_latency = secs(8);
     cluster.kill("n3");
-    cluster.run_until(secs(10), |cluster| !cluster.decisions.is_empty());
+    if step == Step::Node {
+        cluster.run(secs(10));
+        cluster.decisions.clear();
+        cluster.writes.clear();
+    }
+    cluster.writer_latency = secs(8);
+    cluster.run_until(NODE_FOLLOWS.end, |cluster| !cluster.decisions.is_empty());
     assert_eq!(
         cluster.verdicts("n3"),
         [(Verdict::Unreachable, Rule::NoPacketFromHost)]
     );
+    let queued = cluster.decided_marks.last().unwrap();
+    assert_eq!(queued.is_node(), step == Step::Node);
     cluster
 }
 
@@ -65,33 +75,45 @@ const BLOCKERS: [Blocker; 10] = [
 
 #[test]
 fn anything_that_forbids_a_write_withdraws_the_queued_decision() {
-    for (what, block) in BLOCKERS {
-        let mut cluster = with_queued_decision();
-        block(&mut cluster);
-        let (_, newest) = cluster.decisions.last().unwrap();
-        assert_eq!(newest.verdict.reason(), None, "{what}: {newest:?}");
-        cluster.run(secs(8));
-        assert!(cluster.writes.is_empty(), "{what}: {:?}", cluster.writes);
+    for step in STEPS {
+        for (what, block) in BLOCKERS {
+            let mut cluster = with_queued_decision(step);
+            block(&mut cluster);
+            let (_, newest) = cluster.decisions.last().unwrap();
+            assert_eq!(
+                newest.verdict.reason(),
+                None,
+                "{step:?}, {what}: {newest:?}"
+            );
+            cluster.run(secs(8));
+            assert!(
+                cluster.writes.is_empty(),
+                "{step:?}, {what}: {:?}",
+                cluster.writes
+            );
+        }
     }
 }
 
 /// Scenario 9.
 #[test]
 fn a_new_uid_withdraws_the_decision_about_the_old_node() {
-    let mut cluster = with_queued_decision();
-    let old = cluster.node_ref("n3");
-    cluster.hosts.remove("n3");
-    cluster.add("n3", "a");
-    cluster.host("n3").power = false;
-    cluster.send_node("n3");
-    let (_, newest) = cluster.decisions.last().unwrap();
-    assert_eq!((newest.verdict, &newest.node), (Verdict::Withheld, &old));
+    for step in STEPS {
+        let mut cluster = with_queued_decision(step);
+        let old = cluster.node_ref("n3");
+        cluster.hosts.remove("n3");
+        cluster.add("n3", "a");
+        cluster.host("n3").power = false;
+        cluster.send_node("n3");
+        let (_, newest) = cluster.decisions.last().unwrap();
+        assert_eq!((newest.verdict, &newest.node), (Verdict::Withheld, &old));
+    }
 }
 
 /// The first node of a mass failure is still queued when the others fail.
 #[test]
 fn a_tripped_breaker_withdraws_a_queued_decision() {
-    let mut cluster = with_queued_decision();
+    let mut cluster = with_queued_decision(Step::Replicas);
     cluster.update_hosts([0, 1, 2, 4, 5, 6], |host| host.power = false);
     cluster.run(secs(5));
     let verdicts = cluster.verdicts("n3");
@@ -102,31 +124,28 @@ fn a_tripped_breaker_withdraws_a_queued_decision() {
 
 #[test]
 fn a_withdrawn_decision_is_made_again_when_the_hold_ends() {
-    let mut cluster = with_queued_decision();
-    cluster.host("n3").hold = true;
-    cluster.send_node("n3");
-    cluster.run(secs(30));
-    assert_eq!(
-        cluster.verdicts("n3").last(),
-        Some(&(Verdict::Withheld, Rule::Hold))
-    );
-    cluster.host("n3").hold = false;
-    cluster.send_node("n3");
-    cluster.writer_latency = secs(0);
-    cluster.run_until(secs(10), |cluster| cluster.writes.len() == 1);
+    for step in STEPS {
+        let mut cluster = with_queued_decision(step);
+        cluster.host("n3").hold = true;
+        cluster.send_node("n3");
+        cluster.run(secs(30));
+        assert_eq!(
+            cluster.verdicts("n3").last(),
+            Some(&(Verdict::Withheld, Rule::Hold))
+        );
+        cluster.host("n3").hold = false;
+        cluster.send_node("n3");
+        cluster.writer_latency = secs(0);
+        cluster.run_until(secs(10), |cluster| cluster.writes.len() == 1);
+    }
 }
 
 /// The withdrawal comes too late. The judge must still track the mark to notice its revert.
 #[test]
 fn a_revert_is_counted_for_a_mark_applied_before_its_withdrawal() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
-    cluster.kill("n3");
-    cluster.run_until(secs(10), |cluster| !cluster.decisions.is_empty());
-    assert_eq!(
-        cluster.writes.len(),
-        1,
-        "the write's outcome has not arrived yet"
-    );
+    cluster.kill_and_await_node_mark("n3");
+    // The write's outcome has not arrived yet.
     cluster.feed(Input::Paused(true));
     assert_eq!(cluster.verdict("n3"), Verdict::Withheld);
     cluster.run(secs(5));
@@ -138,25 +157,27 @@ fn a_revert_is_counted_for_a_mark_applied_before_its_withdrawal() {
 /// Otherwise the second decision could no longer be withdrawn.
 #[test]
 fn the_outcome_of_a_withdrawn_decision_does_not_end_the_next_one() {
-    let mut cluster = with_queued_decision();
-    let first = cluster.decisions[0].1.clone();
-    cluster.feed(Input::NodeWatch(WatchHealth::Stale));
-    cluster.feed(Input::NodeWatch(WatchHealth::Fresh));
-    let writes = |cluster: &FakeCluster| {
-        let mut decided = cluster.decisions.iter();
-        decided.any(|(_, decision)| {
-            decision.verdict.reason().is_some() && decision.episode != first.episode
-        })
-    };
-    cluster.run_until(secs(60), writes);
-    cluster.feed(Input::Written {
-        node: first.node.clone(),
-        episode: first.episode,
-        outcome: WriteOutcome::Superseded,
-    });
-    cluster.feed(Input::Api(ApiHealth::Failing));
-    let (_, newest) = cluster.decisions.last().unwrap();
-    assert_eq!(newest.verdict.reason(), None, "{newest:?}");
-    cluster.run(secs(20));
-    assert!(cluster.writes.is_empty(), "{:?}", cluster.writes);
+    for step in STEPS {
+        let mut cluster = with_queued_decision(step);
+        let first = cluster.decisions[0].1.clone();
+        cluster.feed(Input::NodeWatch(WatchHealth::Stale));
+        cluster.feed(Input::NodeWatch(WatchHealth::Fresh));
+        let writes = |cluster: &FakeCluster| {
+            let mut decided = cluster.decisions.iter();
+            decided.any(|(_, decision)| {
+                decision.verdict.reason().is_some() && decision.episode != first.episode
+            })
+        };
+        cluster.run_until(secs(60), writes);
+        cluster.feed(Input::Written {
+            node: first.node.clone(),
+            episode: first.episode,
+            outcome: WriteOutcome::Superseded,
+        });
+        cluster.feed(Input::Api(ApiHealth::Failing));
+        let (_, newest) = cluster.decisions.last().unwrap();
+        assert_eq!(newest.verdict.reason(), None, "{newest:?}");
+        cluster.run(secs(20));
+        assert!(cluster.writes.is_empty(), "{:?}", cluster.writes);
+    }
 }

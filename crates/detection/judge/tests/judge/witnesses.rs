@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use swimlet_judge::{
-    ASKS_MAX, Finding, Input, MemberChange, Notice, Output, Profile, ReadyStatus,
+    ASKS_MAX, Finding, Input, MemberChange, Notice, Output, Profile, ReadyStatus, Rule,
     TAKEN_BACK_EXCUSED_WITHIN, Verdict,
 };
 use swimlet_protocol::{Check, MemberKey, Role};
 
-use super::fake_cluster::{FakeCluster, Kubelet, key, millis, secs};
+use super::fake_cluster::Mark::Node;
+use super::fake_cluster::{FakeCluster, Kubelet, REPLICAS_LEAVE, key, millis, secs};
 
 /// Any answer resets the silence, even a false one. The missing heartbeats still mark the node,
 /// after the grace period.
@@ -41,12 +42,12 @@ fn a_node_that_only_one_zone_reaches_discredits_no_accuser() {
     let isolated = cluster.host("n3");
     (isolated.side, isolated.heartbeats_stopped) = (1, true);
     cluster.run(secs(40));
-    assert!(cluster.writes.is_empty(), "{:?}", cluster.writes);
+    assert_eq!(cluster.decided_marks, []);
     assert_eq!(cluster.judge.stats().claims_discredited, 0);
     let failed_at = cluster.now;
     cluster.kill("n8");
     cluster.run_until(secs(10), |cluster| !cluster.marks("n8").is_empty());
-    assert!(cluster.marked_after("n8", failed_at).unwrap() <= secs(7));
+    assert!(cluster.marked_after("n8", failed_at).unwrap() < REPLICAS_LEAVE.end);
 }
 
 /// After the answer only one member misses the node, which is too few.
@@ -76,25 +77,26 @@ fn an_answer_clears_all_earlier_accusations() {
     cluster.host("n3").hold = false;
     cluster.send_node("n3");
     cluster.run(secs(60));
-    assert!(cluster.writes.is_empty(), "{:?}", cluster.writes);
+    assert_eq!(cluster.decided_marks, []);
 }
 
 /// The kubelet reverts the mark, and the node crashes before any peer reaches it.
 #[test]
 fn a_node_that_crashes_right_after_recovery_is_marked_again() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
-    cluster.kill("n3");
-    cluster.run_until(secs(10), |cluster| cluster.writes.len() == 1);
+    cluster.kill_and_await_node_mark("n3");
     cluster.run(secs(30));
     cluster.report_status("n3", ReadyStatus::True);
-    cluster.run_until(secs(90), |cluster| cluster.writes.len() == 2);
+    cluster.run_until(secs(90), |cluster| cluster.node_marks() == 2);
+    let reverted = (Verdict::MeshCutOff, Rule::TakenBack);
+    assert!(cluster.verdicts("n3").contains(&reverted));
 }
 
 /// A new judge does not know that these agents have long been wrong. Trusting them would make their
 /// nodes flap at each failover.
 #[test]
 fn a_new_judge_does_not_mark_on_self_checks_that_never_passed() {
-    let mut cluster = FakeCluster::empty(Profile::Fast);
+    let mut cluster = FakeCluster::empty(Profile::Default);
     for index in 0..9 {
         cluster.add(&format!("n{index}"), ["a", "b", "c"][index % 3]);
     }
@@ -108,7 +110,7 @@ fn a_new_judge_does_not_mark_on_self_checks_that_never_passed() {
     cluster.feed(Input::Leadership(true));
     // A dead kubelet is still marked, no later than by the in-tree controller.
     cluster.run_until(secs(60), |cluster| !cluster.marks("n7").is_empty());
-    assert_eq!(cluster.marks("n7"), [Verdict::KubeletDown]);
+    assert_eq!(cluster.marks("n7"), [Node(Verdict::KubeletDown)]);
     cluster.run(secs(1_800));
     assert_eq!(cluster.writes.len(), 1, "{:?}", cluster.writes);
     cluster.host("n5").kubelet = Kubelet::Killed;
@@ -135,7 +137,7 @@ fn a_new_judge_does_not_mark_a_node_that_was_already_cut_off() {
         cluster.start();
         cluster.feed(Input::Leadership(true));
         cluster.run(secs(120));
-        assert!(cluster.writes.is_empty(), "{name}: {:?}", cluster.writes);
+        assert_eq!(cluster.decided_marks, [], "{name}");
         cluster.kill(&name);
         cluster.run_until(secs(90), |cluster| cluster.writes.len() == 1);
     }
@@ -153,23 +155,19 @@ fn a_new_leader_asks_the_observers_of_an_open_case() {
     cluster.feed(Input::Leadership(true));
     // Stop before 50 s, when the missing heartbeats alone would mark the node.
     cluster.run(secs(45));
-    assert!(cluster.writes.is_empty(), "{:?}", cluster.writes);
+    assert_eq!(cluster.decided_marks, []);
 }
 
-/// `fast` needs only two rounds, so every observer must be asked before any is asked twice.
+/// The first step needs only two rounds, so every observer must be asked before any is asked twice.
 #[test]
 fn any_one_observer_that_reaches_the_node_prevents_its_mark() {
     for observer in ["n0", "n1", "n10", "n11", "n2", "n4", "n5", "n6", "n7", "n8"] {
-        let mut cluster = FakeCluster::of(12, &["a"], Profile::Fast);
+        let mut cluster = FakeCluster::of(12, &["a"], Profile::Default);
         cluster.host(observer).reaches_all = true;
         let isolated = cluster.host("n3");
         (isolated.side, isolated.heartbeats_stopped) = (1, true);
         cluster.run(secs(30));
-        assert!(
-            cluster.writes.is_empty(),
-            "{observer}: {:?}",
-            cluster.writes
-        );
+        assert_eq!(cluster.decided_marks, [], "{observer}");
     }
 }
 
@@ -185,13 +183,14 @@ fn a_revert_is_reported_only_if_no_peer_reaches_the_node_for_a_minute() {
     };
     for (unreachable_for, expects_notice) in [(secs(30), false), (secs(300), true)] {
         let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
-        cluster.kill("n3");
-        cluster.run_until(secs(10), |cluster| cluster.writes.len() == 1);
+        cluster.kill_and_await_node_mark("n3");
         let host = cluster.host("n3");
         (host.power, host.side) = (true, 1);
         let back = cluster.now;
         cluster.run(unreachable_for);
         assert_eq!(cluster.judge.stats().taken_back, 1);
+
+        assert_eq!(cluster.decided_marks.len(), 2, "it is not marked again");
         cluster.host("n3").side = 0;
         cluster.run(secs(300));
         let after = notice_time(&cluster).map(|at| at.since(back));
@@ -206,7 +205,7 @@ fn an_earlier_api_cut_off_does_not_suppress_a_later_one() {
     for (count, name) in ["n3", "n7"].into_iter().enumerate() {
         cluster.host(name).reaches_api = false;
         cluster.run_until(secs(120), |cluster| cluster.writes.len() == count + 1);
-        assert_eq!(cluster.marks(name), [Verdict::ApiCutOff]);
+        assert_eq!(cluster.marks(name), [Node(Verdict::ApiCutOff)]);
         cluster.run(secs(300));
     }
 }
@@ -217,14 +216,14 @@ fn the_judges_own_cpu_time_is_not_a_pause() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     let failed_at = cluster.now;
     cluster.kill("n3");
-    cluster.run(secs(3));
+    cluster.run(secs(2));
     let work = millis(1_700);
     cluster.stop(work);
     cluster.judge.handle(cluster.now, Input::Worked(work));
     cluster.run_until(secs(60), |cluster| !cluster.marks("n3").is_empty());
     assert_eq!(cluster.judge.stats().suspensions, 0);
     let took = cluster.marked_after("n3", failed_at).unwrap();
-    assert!(took <= secs(7), "{took:?}");
+    assert!(took <= REPLICAS_LEAVE.end + work, "{took:?}");
     // Reported work covers only one call. Lateness counts from the requested wake-up.
     cluster.run_until(secs(2), |cluster| {
         cluster.judge.next_wake() <= Some(cluster.now + millis(100))
