@@ -995,15 +995,18 @@ impl FakeCluster {
         }
     }
 
-    /// A healthy host has nothing to do in most steps, and skipping it saves most of the tests' time.
+    /// A host has nothing to do in most steps, and skipping it saves most of the tests' time.
     fn may_act(&self, host: &FakeHost) -> bool {
+        let is_asked = (host.pod.as_ref()).is_some_and(|pod| pod.observed != Some(pod.generation));
+        let is_probed = match host.missed_since {
+            Some(_) => !host.is_missed() || self.now >= host.next_claim,
+            None => host.is_missed(),
+        };
         let phases = [Duration::ZERO, host.phase, host.phase * 30];
         phases.iter().any(|phase| self.is_due(secs(1), *phase))
             || self.is_due(host.lease_duration / 4, host.phase)
-            || (host.pod.as_ref()).is_some_and(|pod| pod.observed != Some(pod.generation))
-            || !host.answers_mesh()
-            || host.side != 0
-            || host.missed_since.is_some()
+            || (host.power && is_asked)
+            || is_probed
     }
 
     fn is_due(&self, period: Duration, phase: Duration) -> bool {
@@ -1095,13 +1098,11 @@ impl FakeCluster {
             return;
         }
         let host = &self.hosts[name];
-        let silent = !host.answers_mesh() || host.side != 0;
-        let watched =
-            !matches!(host.agent, AgentState::Left | AgentState::Absent) && !host.unobserved;
+        let (is_missed, watched) = (host.is_missed(), host.is_observed());
         let now = self.now;
         let phase = millis(u64::from(host.uid) * 137 % 1_000);
         let host = self.host(name);
-        if !silent || !watched {
+        if !is_missed {
             let was = host.missed_since.take().is_some();
             if was && watched {
                 self.feed(Input::Heard {
@@ -1154,10 +1155,10 @@ impl FakeCluster {
             .hosts
             .iter()
             .filter(|(other, host)| {
-                *other != name
+                (host.drops_inbound || host.accuses_all)
                     && host.power
-                    && (host.drops_inbound || host.accuses_all)
                     && host.agent == AgentState::Running
+                    && *other != name
             })
             .map(|(_, host)| host.key)
             .collect();
@@ -1197,6 +1198,15 @@ impl FakeHost {
     /// Whether the agent answers a probe that reaches its side of the network.
     pub(super) fn answers_mesh(&self) -> bool {
         self.power && self.agent == AgentState::Running && !self.drops_inbound && !self.mesh_blocked
+    }
+
+    fn is_observed(&self) -> bool {
+        !matches!(self.agent, AgentState::Left | AgentState::Absent) && !self.unobserved
+    }
+
+    /// Whether its observers' probes go unanswered.
+    fn is_missed(&self) -> bool {
+        self.is_observed() && (!self.answers_mesh() || self.side != 0)
     }
 
     /// A host for an aggregator that runs on none of the fake nodes.
