@@ -2,7 +2,7 @@
 
 use swimlet_mesh::Event as MeshEvent;
 use swimlet_process::catalogue;
-use swimlet_protocol::{MemberKey, MemberState};
+use swimlet_protocol::MemberState;
 use swimlet_roles::MemberEvent;
 use swimlet_transport::{DroppedSignsOfLife, Priority};
 use tokio::sync::mpsc;
@@ -42,7 +42,7 @@ impl Outbox {
             permit.send(event);
             return;
         }
-        self.dropped_signs_of_life.record(vouches_for(&event));
+        self.dropped_signs_of_life.record(event.vouches_for());
         self.needs_resync |= priority == Priority::StateChange;
         metrics::counter!(catalogue::QUEUE_DROPS, "queue" => "member_events").increment(1);
     }
@@ -76,22 +76,10 @@ fn priority_of(event: &MemberEvent) -> Priority {
     }
 }
 
-/// Returns the members that an event shows to be alive.
-fn vouches_for(event: &MemberEvent) -> Vec<MemberKey> {
-    match event {
-        MemberEvent::Heard(member) | MemberEvent::Proof { by: member, .. } => vec![*member],
-        MemberEvent::ProofsRelayed(proofs) => proofs.iter().map(|(agent, _)| *agent).collect(),
-        MemberEvent::Verified { by, answers } => answers.vouches_for().chain([*by]).collect(),
-        MemberEvent::Mesh(MeshEvent::Claim(claim)) => Vec::from_iter(claim.vouches_for()),
-        MemberEvent::Mesh(MeshEvent::Report(report)) => vec![report.node],
-        _ => Vec::new(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use swimlet_protocol::{AgentAnswer, Answer, Claim, Finding, PortAnswer, Proof, Verified};
-    use swimlet_protocol::{Bounded, Generation};
+    use swimlet_protocol::{Bounded, Generation, MemberKey};
 
     use super::*;
 

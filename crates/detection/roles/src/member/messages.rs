@@ -196,4 +196,17 @@ impl Event {
     pub const fn is_repeated(&self) -> bool {
         matches!(self, Self::Mesh(MeshEvent::Claim(claim)) if matches!(claim.finding, Finding::Missed { .. }))
     }
+
+    /// Returns the members that this event shows to be alive. The judge must learn of them if it is dropped.
+    #[must_use]
+    pub fn vouches_for(&self) -> Vec<MemberKey> {
+        match self {
+            Self::Heard(member) | Self::Proof { by: member, .. } => vec![*member],
+            Self::ProofsRelayed(proofs) => proofs.iter().map(|(agent, _)| *agent).collect(),
+            Self::Verified { by, answers } => answers.vouches_for().chain([*by]).collect(),
+            Self::Mesh(MeshEvent::Claim(claim)) => Vec::from_iter(claim.vouches_for()),
+            Self::Mesh(MeshEvent::Report(report)) => vec![report.node],
+            _ => Vec::new(),
+        }
+    }
 }
