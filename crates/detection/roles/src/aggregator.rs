@@ -10,8 +10,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use swimlet_judge::{
-    Ask, Decision, HeartbeatRequest, Input as JudgeInput, Judge, NodeRef, NodeSeen, Notice,
-    Output as JudgeOutput, PodOrder, SeenShare, StepDownReason, Verdict, WriteOutcome,
+    Ask, Decision, HeartbeatRequest, Input as JudgeInput, Judge, LATE_MAX, NodeRef, NodeSeen,
+    Notice, Output as JudgeOutput, PodOrder, SeenShare, StepDownReason, Verdict, WriteOutcome,
 };
 use swimlet_protocol::{
     ADDRESSES_MAX, Bounded, Delay, Frame, Generation, MemberKey, MemberRecord, Moment, NodeName,
@@ -23,9 +23,6 @@ use crate::member::{self, Event};
 use members::Known;
 use relay::ProofRelay;
 
-/// The delay after [`Aggregator::next_wake`] beyond which the process counts as paused or starved.
-/// A busy machine is a few tenths of a second late; the shortest failure threshold is one second.
-pub(crate) const PAUSED: Duration = Duration::from_secs(1);
 /// The interval at which this aggregator sends its view to the others and emits [`Output::Stand`].
 pub const VIEW_EVERY: Duration = Duration::from_secs(5);
 /// The maximum delay before the next view after Nodes were added, removed or readdressed.
@@ -257,7 +254,7 @@ impl Aggregator {
     /// kernel has queued, before any other input.
     #[must_use]
     pub fn is_late(&self, now: Moment) -> bool {
-        self.lateness(now) > PAUSED
+        self.lateness(now) > LATE_MAX
     }
 
     /// Returns how late a call at `now` is, excluding this process's own work.

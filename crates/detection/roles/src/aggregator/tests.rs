@@ -391,10 +391,14 @@ fn a_late_input_reports_a_pause_to_the_judge_once() {
     let mut aggregator = aggregator();
     let fresh = JudgeInput::NodeWatch(WatchHealth::Fresh);
     let wake = aggregator.next_wake();
-    assert!(!aggregator.is_late(wake + PAUSED));
-    step(&mut aggregator, wake + PAUSED, Input::Client(fresh.clone()));
+    assert!(!aggregator.is_late(wake + LATE_MAX));
+    step(
+        &mut aggregator,
+        wake + LATE_MAX,
+        Input::Client(fresh.clone()),
+    );
     assert_eq!(aggregator.stats().pauses, 0);
-    let late = aggregator.next_wake() + PAUSED + Duration::from_millis(1);
+    let late = aggregator.next_wake() + LATE_MAX + Duration::from_millis(1);
     assert!(aggregator.is_late(late));
     let before = aggregator.judge().stats().suspensions;
     step(&mut aggregator, late, Input::Client(fresh));
@@ -423,7 +427,7 @@ fn a_late_judge_counts_as_overloaded_although_its_member_is_on_time() {
 #[test]
 fn reported_cpu_time_does_not_count_as_a_pause() {
     let mut aggregator = aggregator();
-    let work = PAUSED * 2;
+    let work = LATE_MAX * 2;
     let late = aggregator.next_wake() + work;
     assert!(aggregator.is_late(late));
     aggregator.handle(late, Input::Worked(work));
