@@ -18,8 +18,8 @@ imagePullSecrets: []
 clusterId: cluster.local
 # observe only reports which nodes it would mark. enforce marks failed nodes Ready=Unknown and their pods NotReady.
 mode: observe
-# How long a node must be unreachable before anything is marked: default (1 s, or 4 s without a node mark delay),
-# fast (always 1 s) or cautious (15 s).
+# How long a node must be unreachable before anything is marked: default (1 s, and at least 4 s for the Node),
+# fast (1 s) or cautious (15 s).
 profile: default
 # How long after a failure began the Node and all its pods are marked, from 0s to 5m. Its replicas leave their Services
 # without this delay. With less than 40s, an outage that Kubernetes would ignore can evict pods.

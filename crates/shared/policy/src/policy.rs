@@ -47,8 +47,8 @@ pub struct NodeLivenessPolicySpec {
     /// Observe only reports failed nodes. Enforce marks them Ready=Unknown. Replaces the
     /// aggregators' mode for this pool.
     pub mode: Mode,
-    /// How long a node must be unreachable before anything is marked: Fast (1 s), Default (1 s, or 4 s
-    /// without a node mark delay) or Cautious (15 s). If unset, the aggregators' profile applies.
+    /// How long a node must be unreachable before anything is marked: Fast (1 s), Default (1 s, and at
+    /// least 4 s for the Node) or Cautious (15 s). If unset, the aggregators' profile applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub profile: Option<Profile>,
     /// How long after a failure began the Node is marked Ready=Unknown. Its replicas are marked NotReady

@@ -238,7 +238,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         role: For::Aggregator,
         value: "PROFILE",
         default: Some("default"),
-        help: "How long a node must be unreachable before anything is marked: default (1 s; 4 s without a node mark delay), fast (always 1 s), cautious (15 s)",
+        help: "How long a node must be unreachable before anything is marked: default (1 s; at least 4 s for the Node), fast (1 s), cautious (15 s)",
     },
     Setting {
         key: "node-mark-delay",

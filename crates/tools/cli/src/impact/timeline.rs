@@ -148,6 +148,8 @@ impl<'a> Crash<'a> {
         let released_s = fence.and_then(|(proof, fence_s)| {
             let fencer_s = self.fencer_s.ok_or("no fencer is left")?;
             let first_reading_s = match proof {
+                // The fencer reads early only to end a delay.
+                Proof::Device if delay.is_zero() => silent_s,
                 Proof::Device => replicas_marked_s,
                 Proof::ShutdownTaint => delayed_s + CLOUD_CHECK_S,
             };

@@ -73,7 +73,7 @@ pub(super) const DETECTION: Row = Row {
         },
         Panel {
             title: "Brief outages by profile",
-            about: "Outages in this range that ended within 40 s but exceeded a profile's minimum silence. With a node mark delay, each takes only replicas out of their Services, and the profile default acts like fast. Without one, each could mark a Node, so choose a profile that shows 0.",
+            about: "Outages in this range that ended within 40 s but exceeded a profile's minimum silence. For replicas, the profile default acts like fast. With a short node mark delay, each could also mark a Node, so choose a profile that shows 0.",
             kind: Kind::Ranked,
             unit: Unit::Count,
             width: 8,

@@ -79,7 +79,7 @@ async fn both_steps_follow_the_profile_and_the_delay() {
         ("cautious", "40s", 16, 40),
         ("default", "1s", 3, 5),
         ("default", "2m", 3, 50),
-        ("default", "0s", 5, 5),
+        ("default", "0s", 3, 5),
         ("fast", "0s", 3, 3),
     ] {
         let mock = spread("ReplicaSet").with("status.profile", profile);
