@@ -32,8 +32,30 @@ pub enum Expect {
         #[serde(default = "once")]
         times: u32,
     },
-    /// The replicas of each of the nodes are marked exactly `times` times during the node mark delay.
-    /// Without this, they may be marked where the Node may be.
+    /// swimlet takes all replicas of each of the nodes out of their Services, in either step.
+    ReplicasLeave {
+        /// The nodes whose replicas must leave.
+        of: Of,
+        /// The deadline for each node's last replica.
+        within: Span,
+        /// The earliest time for each node's first replica.
+        #[serde(default)]
+        after: Span,
+    },
+    /// swimlet takes no replica of the nodes out of its Service. Without this, replicas may leave wherever
+    /// another expectation allows a mark.
+    ReplicasStay {
+        /// The nodes whose replicas must stay.
+        of: Of,
+    },
+    /// swimlet may take the replicas of the nodes out of their Services, and each time all of them return.
+    ReplicasReturn {
+        /// The nodes whose replicas must return.
+        of: Of,
+        /// The deadline, from their mark or from the end of the fault, whichever is later.
+        within: Span,
+    },
+    /// A leader decides exactly `times` times on the first step alone for each of the nodes.
     PodsMarked {
         /// The nodes whose pods must be marked.
         of: Of,

@@ -210,6 +210,9 @@ impl Expect {
     pub const fn of(&self) -> Option<&Of> {
         match self {
             Self::Written { of, .. }
+            | Self::ReplicasLeave { of, .. }
+            | Self::ReplicasStay { of }
+            | Self::ReplicasReturn { of, .. }
             | Self::PodsMarked { of, .. }
             | Self::MayBeWritten { of, .. }
             | Self::WrittenAtMost { of, .. }

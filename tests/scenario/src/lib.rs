@@ -16,7 +16,9 @@ pub use fault::{Block, Fault, KubeletState, Part, Port, Return, Target};
 pub use file::{ScenarioError, ScenarioFile, parse};
 pub use scenario::{Event, Scenario};
 pub use setting::{Feature, Pool, Setting};
-pub use topology::{Guard, Latency, Network, Profile, Start, Topology, TopologyError};
+pub use topology::{
+    Guard, HeartbeatRequests, Latency, Network, Profile, Start, Topology, TopologyError,
+};
 pub use units::{Ppm, Span, UnitError};
 
 /// A node's index in the simulated cluster. IDs are never reused.

@@ -75,6 +75,9 @@ pub enum Feature {
         /// The size of the pool, where 1,000 is one core.
         millicores: NonZeroU32,
     },
+    /// Each aggregator's event queue is full whenever a sign of life of these nodes arrives. It drops that
+    /// event, and tells the judge whose it was.
+    DroppedSignsOfLife,
     /// A fencer that proves machines off. It never cuts their power.
     Fencer {
         /// The time from a power reading until its report reaches the leader.

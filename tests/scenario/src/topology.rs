@@ -17,9 +17,11 @@ pub struct Topology {
     pub aggregators: u16,
     /// The judges' profile, which sets the failure threshold.
     pub profile: Profile,
-    /// How long after a failure began its Node is marked; 40 s by default. Its replicas are marked
-    /// at once. With zero, the Node is marked first, and then all its pods.
+    /// How long after a failure began its Node is marked; 40 s by default. Its replicas do not wait
+    /// for that.
     pub node_mark_delay: Span,
+    /// The aggregators' setting `heartbeat-requests`.
+    pub heartbeat_requests: HeartbeatRequests,
     /// The kubelets' `nodeLeaseDurationSeconds`; zero disables node Leases.
     pub lease: Span,
     /// The kubelets' `nodeStatusReportFrequency`; at least 10 s.
@@ -112,6 +114,16 @@ pub enum Profile {
     Fast,
     /// A failure threshold of 15 s.
     Cautious,
+}
+
+/// Which nodes get heartbeat requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum HeartbeatRequests {
+    /// All nodes.
+    Always,
+    /// Only those in enforce mode.
+    Auto,
 }
 
 /// A safeguard or judge rule that a topology can disable.
@@ -208,6 +220,7 @@ impl Default for Topology {
             aggregators: 3,
             profile: Profile::Default,
             node_mark_delay: Span::from_secs(swimlet_judge::DEFAULT_NODE_MARK_DELAY.as_secs()),
+            heartbeat_requests: HeartbeatRequests::Always,
             lease: Span::from_secs(40),
             status_report: Span::from_secs(300),
             in_tree_grace: Span::ZERO,

@@ -23,8 +23,8 @@ use pods::AgentPods;
 use sessions::Sessions;
 use store::{NewNode, Reported, Store};
 use swimlet_scenario::Span;
-pub(crate) use workloads::Pod;
 use workloads::Workloads;
+pub(crate) use workloads::{Pod, REPLICAS};
 
 /// The period of the node lifecycle controller.
 pub(crate) const MONITOR_PERIOD: Duration = Duration::from_secs(5);

@@ -7,6 +7,7 @@ mod attempt;
 mod calls;
 mod connections;
 mod election;
+mod gate;
 mod pods;
 mod restores;
 mod watch;
@@ -59,6 +60,7 @@ pub(crate) struct KubeClient {
     lease_reads_in_flight: usize,
     writes: Schedule,
     pods: PodMarker,
+    gate: gate::Gate,
     /// The mode of each node's latest decision, which is the one that `writes` keeps.
     modes: BTreeMap<NodeName, Mode>,
 }
@@ -144,6 +146,7 @@ impl KubeClient {
             lease_reads_in_flight: 0,
             writes: Schedule::new(now, Arc::default(), seed),
             pods: PodMarker::new(now, seed),
+            gate: gate::Gate::default(),
             modes: BTreeMap::new(),
         }
     }
@@ -186,6 +189,17 @@ impl KubeClient {
             }
         }
         Work(tasks.into())
+    }
+
+    /// Hides or shows the agent pods of the nodes whose mode has changed.
+    pub(crate) fn apply_modes(&mut self, env: &Env) -> Work {
+        Work(
+            self.gate
+                .apply_modes(env)
+                .into_iter()
+                .map(Task::Notify)
+                .collect(),
+        )
     }
 
     /// Carries out an output of the aggregator role. [`Output::Member`] is not for the client.
@@ -475,10 +489,7 @@ impl KubeClient {
                 inputs.extend(self.watch.insert(id, &seen.node).map(Input::NodeGone));
                 let control_plane = env.is_control_plane(id).then(|| seen.node.clone());
                 inputs.push(Input::Node(*seen));
-                inputs.push(Input::Routes {
-                    node: node.name.clone(),
-                    routes,
-                });
+                inputs.push(self.gate.routes(env, id, routes));
                 inputs.push(Input::Policy { node, policy });
                 inputs.extend(control_plane.map(Input::ControlPlaneNode));
             }
@@ -487,14 +498,7 @@ impl KubeClient {
                 self.watch.remove(id, &node);
                 inputs.push(Input::NodeGone(node));
             }
-            WatchEvent::Pod(id, pod, routes) => {
-                let node = env.hosts.name(id).clone();
-                inputs.push(Input::AgentPod {
-                    node: node.clone(),
-                    pod,
-                });
-                inputs.push(Input::Routes { node, routes });
-            }
+            WatchEvent::Pod(id, pod, routes) => inputs.extend(self.gate.pod(env, id, pod, routes)),
         }
         let tasks = inputs.into_iter().map(Task::Notify);
         tasks.chain([Task::ReportStatus]).collect()

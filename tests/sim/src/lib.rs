@@ -69,7 +69,7 @@ pub use process::within_quota;
 pub use record::{
     Counters, FaultId, Frames, MemberId, MemberView, NodeId, Reach, Record, Traffic, Truth, What,
 };
-pub use record::{PodChange, PodWrite};
+pub use record::{PodChange, PodWrite, Writer};
 pub use scenario::{
     Event as FaultEvent, Expect, Feature, Of, Outcome, Scenario, ScenarioFile,
     parse as parse_scenario, run, run_file, run_with,

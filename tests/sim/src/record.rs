@@ -143,6 +143,20 @@ pub enum What {
         /// When the kubelet had last written the Node's status, as of the aggregator's read.
         kubelet_wrote: Option<Moment>,
     },
+    /// The last of a node's replicas became NotReady. Only the run of a scenario shows this.
+    ReplicasLeft {
+        /// The node of the replicas.
+        node: NodeId,
+        /// Who marked that replica.
+        by: Writer,
+    },
+    /// All replicas of a node are Ready again. Only the run of a scenario shows this.
+    ReplicasReturned {
+        /// The node of the replicas.
+        node: NodeId,
+        /// Who restored the last one.
+        by: Writer,
+    },
     /// A decision did not result in a mark.
     NotWritten {
         /// The aggregator that made the decision.
@@ -231,7 +245,39 @@ pub enum PodWrite {
     Revert,
 }
 
+/// Who changed a pod's readiness.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Writer {
+    /// An aggregator.
+    Swimlet,
+    /// The node lifecycle controller.
+    Kubernetes,
+    /// The pod's kubelet.
+    Kubelet,
+}
+
+impl Writer {
+    /// Returns its name in a sentence.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Swimlet => "swimlet",
+            Self::Kubernetes => "Kubernetes",
+            Self::Kubelet => "the kubelet",
+        }
+    }
+}
+
 impl PodWrite {
+    pub(crate) const fn writer(self) -> Writer {
+        match self {
+            Self::Mark | Self::Restore => Writer::Swimlet,
+            Self::InTreeMark => Writer::Kubernetes,
+            Self::Revert => Writer::Kubelet,
+        }
+    }
+
     /// Returns whether the pod is Ready afterwards.
     #[must_use]
     pub const fn makes_ready(self) -> bool {

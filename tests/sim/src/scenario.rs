@@ -6,6 +6,7 @@
 
 mod log;
 mod outcome;
+mod replicas;
 mod run;
 mod verify;
 

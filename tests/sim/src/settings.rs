@@ -108,6 +108,16 @@ impl Settings {
             .any(|(_, feature)| feature == Feature::Throttled)
     }
 
+    pub(crate) fn drops_signs_of_life(&self, node: NodeId, at: Moment) -> bool {
+        self.features(node, at)
+            .any(|(_, feature)| feature == Feature::DroppedSignsOfLife)
+    }
+
+    /// Whether that happens to any node at any time.
+    pub(crate) fn may_drop_signs_of_life(&self) -> bool {
+        (self.all.iter()).any(|setting| setting.what == Feature::DroppedSignsOfLife)
+    }
+
     /// How much later than the others the node's kubelet sees a change.
     pub(crate) fn kubelet_lag(&self, node: NodeId, at: Moment) -> Duration {
         let lags = self.features(node, at).map(|(_, feature)| match feature {

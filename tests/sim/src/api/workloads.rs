@@ -10,7 +10,7 @@ use super::ApiServer;
 use crate::record::{NodeId, PodChange, PodWrite};
 
 /// More than the pod marker patches at once, so that a fault can interrupt a pass.
-const REPLICAS: usize = PODS_AT_ONCE + 1;
+pub(crate) const REPLICAS: usize = PODS_AT_ONCE + 1;
 /// The last pod is no replica, so it waits for its Node's mark.
 const PODS: usize = REPLICAS + 1;
 

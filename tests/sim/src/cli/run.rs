@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use swimlet_sim::{Outcome, Record, ScenarioFile, What, run_file};
+use swimlet_sim::{Outcome, Record, ScenarioFile, Span, What, Writer, run_file};
 
 use super::output::{print_error, print_line};
 use super::trace::{format_record, in_plain_terms};
@@ -75,11 +75,8 @@ fn format_outcome(outcome: &Outcome) -> String {
     for failure in &outcome.failures {
         text.push_str(&format!("\n  {failure}"));
     }
-    for write in &summary.writes {
-        text.push_str(&format!(
-            "\n  {}: node {} marked as {} by member {}",
-            write.at, write.node.0, write.verdict, write.by.0
-        ));
+    for (at, line) in timeline(outcome) {
+        text.push_str(&format!("\n  {at}: {line}"));
     }
     text.push_str(&format!(
         "\n  {} marks, {} reverted, {} by Kubernetes, {} false Down events, {} leader changes",
@@ -96,6 +93,32 @@ fn format_outcome(outcome: &Outcome) -> String {
         text.push_str(&format!("\n  notices: {}", notices.join(", ")));
     }
     text
+}
+
+/// Both steps' marks and the replicas' returns, in order.
+fn timeline(outcome: &Outcome) -> Vec<(Span, String)> {
+    let mut lines = Vec::new();
+    for absence in &outcome.summary.replicas {
+        let line = |what, by: Writer| {
+            format!(
+                "replicas of node {} {what} by {}",
+                absence.node.0,
+                by.name()
+            )
+        };
+        lines.push((absence.at, line("marked", absence.marked_by)));
+        let returned = absence.returned_at.zip(absence.restored_by);
+        lines.extend(returned.map(|(at, by)| (at, line("restored", by))));
+    }
+    for write in &outcome.summary.writes {
+        let (node, verdict, by) = (write.node.0, &write.verdict, write.by.0);
+        lines.push((
+            write.at,
+            format!("node {node} marked as {verdict} by member {by}"),
+        ));
+    }
+    lines.sort_by_key(|(at, _)| *at);
+    lines
 }
 
 fn reproduction_hint(file: &Path, outcome: &Outcome) -> String {

@@ -72,9 +72,18 @@ fn describe(what: &What) -> String {
         What::Written {
             by, node, verdict, ..
         } => member(by, &format!("marks node {} as {verdict}", node.0)),
-        What::PodsMarked { by, node, .. } => {
-            member(by, &format!("marks the pods of node {}", node.0))
-        }
+        What::PodsMarked { by, node, .. } => member(
+            by,
+            &format!("begins to mark the replicas of node {}", node.0),
+        ),
+        What::ReplicasLeft { node: id, by } => node(
+            id,
+            &format!("has no Ready replica left: marked by {}", by.name()),
+        ),
+        What::ReplicasReturned { node: id, by } => node(
+            id,
+            &format!("has all its replicas back: restored by {}", by.name()),
+        ),
         What::NotWritten { by, node, outcome } => {
             member(by, &format!("does not mark node {}: {outcome:?}", node.0))
         }

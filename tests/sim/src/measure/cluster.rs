@@ -267,14 +267,13 @@ fn seconds_to_converge(world: &mut World, seconds_max: u64) -> Option<u64> {
     None
 }
 
-/// Measures the loss of one of three zones, without a node mark delay.
+/// Measures the loss of one of three zones, until each node's replicas are marked.
 ///
 /// # Errors
 /// If the topology is invalid.
 pub fn zone_loss(nodes: u32, with_leader: bool, seed: u64) -> Measured<ZoneLost> {
     let topology = Topology {
         nodes,
-        node_mark_delay: Span::ZERO,
         ..Topology::default()
     };
     let mut world = World::new(&topology, &Network::default(), seed)?;
@@ -299,7 +298,7 @@ pub fn zone_loss(nodes: u32, with_leader: bool, seed: u64) -> Measured<ZoneLost>
         .collect();
     let (mut micros, mut marked) = (Vec::new(), BTreeSet::new());
     for record in world.records() {
-        if let What::Written { node, .. } = record.what
+        if let Some(node) = record.what.marked_node()
             && failed.binary_search(&node).is_ok()
             && marked.insert(node)
         {

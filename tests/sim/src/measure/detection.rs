@@ -31,7 +31,7 @@ const CRASH_INTERVAL_LARGE: Duration = Duration::from_millis(3_170);
 /// Clusters up to this size are small.
 const SMALL_MAX: u32 = 500;
 
-/// The time from a crash until the node is marked, measured over one run.
+/// The time from a crash until the node's replicas are marked, measured over one run.
 #[derive(Clone, Debug, Serialize)]
 pub struct Detection {
     /// The number of nodes.
@@ -86,8 +86,8 @@ fn crash_times(nodes: u32, crashes: u32, seed: u64) -> Vec<Duration> {
         .collect()
 }
 
-/// Measures detection of `crashes` consecutive node crashes at 1% packet loss, without a node mark
-/// delay. Calls `step` after each of its [`STEPS`].
+/// Measures detection of `crashes` consecutive node crashes at 1% packet loss, until the first step.
+/// Calls `step` after each of its [`STEPS`].
 ///
 /// # Errors
 /// If the topology is invalid.
@@ -101,7 +101,6 @@ pub fn detection(
     let topology = Topology {
         nodes,
         profile,
-        node_mark_delay: Span::ZERO,
         ..Topology::default()
     };
     let network = Network {
@@ -132,10 +131,12 @@ pub fn detection(
                 count += 1;
                 crashed.insert(node, record.at);
             }
-            What::Written { node, .. } => match crashed.remove(&node) {
-                Some(at) => micros.push(micros_of(record.at.since(at))),
-                None => false_writes += u64::from(is_false_positive(&world, node, record.at)),
-            },
+            What::PodsMarked { node, .. } | What::Written { node, .. } => {
+                match crashed.remove(&node) {
+                    Some(at) => micros.push(micros_of(record.at.since(at))),
+                    None => false_writes += u64::from(is_false_positive(&world, node, record.at)),
+                }
+            }
             _ => {}
         }
     }

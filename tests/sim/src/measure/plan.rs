@@ -24,9 +24,8 @@ pub const fn detection_sizes(quick: bool) -> &'static [(u32, u32, u64)] {
 #[must_use]
 pub const fn detection_max_ms(nodes: u32, profile: Profile) -> Option<[u64; 2]> {
     match (nodes, profile) {
-        (5_000, Profile::Default) => Some([5_500, 7_000]),
-        // `fast` also waits 1.5 s for the answer to a heartbeat request.
-        (5_000, Profile::Fast) => Some([3_500, 4_500]),
+        // That includes 1.5 s for the answer to a heartbeat request.
+        (5_000, Profile::Default | Profile::Fast) => Some([3_500, 4_500]),
         _ => None,
     }
 }

@@ -2,7 +2,7 @@
 
 use swimlet_judge::{Limit, Mode, NodeRef, Off, Policy, Step, WaitingPods};
 use swimlet_protocol::MemberKey;
-use swimlet_scenario::{Feature, Guard, Profile, Topology};
+use swimlet_scenario::{Feature, Guard, HeartbeatRequests, Profile, Topology};
 
 use crate::env::Env;
 
@@ -10,6 +10,8 @@ pub(super) fn judge(topology: &Topology, me: MemberKey) -> swimlet_judge::Config
     let mut config = swimlet_judge::Config::new(me);
     config.profile = profile(topology.profile);
     config.node_mark_delay = topology.node_mark_delay.duration();
+    let always_asks = topology.heartbeat_requests == HeartbeatRequests::Always;
+    config.mode_without_requests = (!always_asks).then_some(Mode::Enforce);
     config
 }
 

@@ -390,7 +390,7 @@ impl Instance {
                 if let MemberEvent::Mesh(event) = &event {
                     record(io.env, self.me, event);
                 }
-                self.feed_aggregator(io.env, AggregatorInput::Member(event));
+                self.pass_to_aggregator(io.env, event);
             }
         }
     }

@@ -7,6 +7,7 @@ use swimlet_judge::{Notice, Verdict};
 use swimlet_protocol::{Moment, NodeName};
 
 use super::outcome::{Summary, WriteSeen};
+use super::replicas::Absences;
 use super::{Of, Scenario};
 use crate::record::{MemberId, NodeId};
 use crate::world::World;
@@ -15,11 +16,12 @@ use swimlet_scenario::Span;
 /// Everything about a run that expectations are checked against.
 #[derive(Debug, Default)]
 pub(super) struct Log {
-    /// The start time and affected nodes of each occurrence of a fault, by its index in the scenario.
-    pub(super) hits: BTreeMap<usize, Vec<(Moment, Vec<NodeId>)>>,
+    /// The occurrences of each fault, by its index in the scenario.
+    pub(super) hits: BTreeMap<usize, Vec<Hit>>,
     /// Each `Ready=Unknown` mark by swimlet, with the aggregator that wrote it.
     pub(super) marks: Vec<(Moment, NodeId, Verdict, MemberId)>,
     pub(super) pod_marks: Vec<(Moment, NodeId)>,
+    pub(super) absences: Absences,
     /// Each `Ready=Unknown` mark by the in-tree controller.
     pub(super) in_tree: Vec<(Moment, NodeId)>,
     pub(super) notices: Vec<(Moment, Notice)>,
@@ -36,13 +38,21 @@ pub(super) struct Log {
     pub(super) snapshot_failures: BTreeMap<usize, Vec<String>>,
 }
 
+/// One occurrence of a fault.
+#[derive(Debug)]
+pub(super) struct Hit {
+    pub(super) at: Moment,
+    pub(super) ended_at: Option<Moment>,
+    pub(super) nodes: Vec<NodeId>,
+}
+
 impl Log {
-    /// The time and nodes of every occurrence of the selected faults.
+    /// Every occurrence of the selected faults.
     pub(super) fn hits<'a>(
         &'a self,
         scenario: &'a Scenario,
         of: &'a Of,
-    ) -> impl Iterator<Item = &'a (Moment, Vec<NodeId>)> {
+    ) -> impl Iterator<Item = &'a Hit> {
         let is_selected = move |index: &usize| match of {
             Of::Every => true,
             Of::Fault(name) => scenario.faults[*index].name.as_ref() == Some(name),
@@ -60,7 +70,7 @@ impl Log {
             Of::Nodes(nodes) => nodes.clone(),
             of => self
                 .hits(scenario, of)
-                .flat_map(|(_, nodes)| nodes.iter().copied())
+                .flat_map(|hit| hit.nodes.iter().copied())
                 .collect(),
         };
         nodes.sort_unstable();
@@ -80,6 +90,7 @@ impl Log {
             by: *by,
         };
         Summary {
+            replicas: self.absences.all().to_vec(),
             writes: self.marks.iter().map(seen).collect(),
             taken_back: self.reverted,
             in_tree: u32::try_from(self.in_tree.len()).unwrap_or(u32::MAX),

@@ -6,6 +6,7 @@ use std::fmt;
 use serde::Serialize;
 use swimlet_checker::Tally;
 
+use super::replicas::Absence;
 use crate::invariants::Name;
 use crate::record::{Counters, MemberId, NodeId};
 use swimlet_scenario::Span;
@@ -40,7 +41,9 @@ pub struct Failure {
 /// The statistics of one run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Summary {
-    /// Every mark that swimlet made, in order.
+    /// Every time that a node's replicas left their Services, in order.
+    pub replicas: Vec<Absence>,
+    /// Every mark of a Node that swimlet made, in order.
     pub writes: Vec<WriteSeen>,
     /// The number of swimlet's marks that a kubelet reverted.
     pub taken_back: u32,

@@ -8,10 +8,10 @@ use swimlet_checker::Bounds;
 use swimlet_judge::{ReadyStatus, Verdict};
 use swimlet_protocol::{MemberState, Moment};
 
-use super::log::{Log, since};
+use super::log::{Hit, Log, since};
 use super::outcome::{Failure, Outcome};
 use super::{Expect, Of, Scenario, ScenarioFile, verify};
-use crate::invariants::{INNOCENT_FOR, Invariants, is_host_healthy};
+use crate::invariants::{Facts, INNOCENT_FOR, Invariants, is_host_healthy};
 use crate::record::{FaultId, MemberId, NodeId, Reach, Record, What};
 
 use crate::truth::held_throughout;
@@ -172,9 +172,11 @@ impl<'a> Run<'a> {
     }
 
     fn process_records(&mut self, show: &mut impl FnMut(&Record)) {
-        let records = self.world.records()[self.records_processed..].to_vec();
+        let mut records = self.world.records()[self.records_processed..].to_vec();
         self.records_processed += records.len();
         self.invariants.records(&self.world, &records);
+        records.extend((self.log.absences).update(self.world.began(), self.world.pod_changes()));
+        records.sort_by_key(|record| record.at);
         for record in &records {
             show(record);
             self.log_record(record);
@@ -187,7 +189,19 @@ impl<'a> Run<'a> {
             What::FaultBegan { id, nodes, .. } => {
                 if let Some(index) = self.faults.get(id) {
                     let hits = self.log.hits.entry(*index).or_default();
-                    hits.push((at, nodes.clone()));
+                    let (ended_at, nodes) = (None, nodes.clone());
+                    hits.push(Hit {
+                        at,
+                        ended_at,
+                        nodes,
+                    });
+                }
+            }
+            What::FaultEnded { id } => {
+                // An occurrence ends before the next one begins.
+                let hits = self.faults.get(id).and_then(|it| self.log.hits.get_mut(it));
+                if let Some(hit) = hits.into_iter().flatten().find(|it| it.ended_at.is_none()) {
+                    hit.ended_at = Some(at);
                 }
             }
             What::Written {

@@ -1,5 +1,7 @@
 //! Checks a scenario's expectations against the log of a run.
 
+mod replicas;
+
 use std::collections::BTreeSet;
 
 use swimlet_judge::Verdict;
@@ -70,6 +72,9 @@ impl Verifier<'_> {
                 after,
                 times,
             } => self.pods_marked(of, (*after, *within), *times),
+            Expect::ReplicasLeave { of, within, after } => self.replicas_leave(of, *after, *within),
+            Expect::ReplicasStay { of } => self.replicas_stay(of),
+            Expect::ReplicasReturn { of, within } => self.replicas_return(of, *within),
             Expect::WrittenAtMost { of, nodes } => self.marked_at_most(of, *nodes),
             Expect::Noticed { notice, of, within } => self.noticed(*notice, of, *within),
             Expect::NotNoticed { notice } => self.not_noticed(*notice),
@@ -168,8 +173,8 @@ impl Verifier<'_> {
         let hit = self
             .log
             .hits(self.scenario, of)
-            .filter(|(_, nodes)| node.is_none_or(|node| nodes.contains(&node)))
-            .map(|(at, _)| *at)
+            .filter(|hit| node.is_none_or(|node| hit.nodes.contains(&node)))
+            .map(|hit| hit.at)
             .min();
         hit.unwrap_or(self.world.began())
     }
@@ -234,6 +239,8 @@ impl Verifier<'_> {
             matches!(
                 it,
                 Expect::PodsMarked { .. }
+                    | Expect::ReplicasLeave { .. }
+                    | Expect::ReplicasReturn { .. }
                     | Expect::Written { .. }
                     | Expect::MayBeWritten { .. }
                     | Expect::WrittenAtMost { .. }

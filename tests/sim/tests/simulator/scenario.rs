@@ -1,5 +1,7 @@
 use swimlet_scenario::{Fault, Span, Target};
-use swimlet_sim::{Expect, NodeId, Of, Scenario, parse_scenario};
+use swimlet_sim::{Expect, NodeId, Of, Scenario, What, Writer, parse_scenario, run, run_with};
+
+use crate::outage;
 
 const VALID: &str = r#"
 name = "good"
@@ -126,7 +128,7 @@ fn an_unmet_expectation_fails_the_run() {
         "suspended = { of = \"hold\" }",
         "traffic_at_most = { datagrams_per_s = 0, bytes_per_s = 0 }",
     ] {
-        let outcome = swimlet_sim::run(&quiet(expects), 1).unwrap();
+        let outcome = run(&quiet(expects), 1).unwrap();
         assert_eq!(
             outcome.failures.len(),
             1 + usize::from(expects.contains("traffic")),
@@ -149,8 +151,76 @@ fn a_run_fails_if_it_ends_before_a_failed_node_is_due_to_be_marked() {
             "#
         );
         let file = swimlet_sim::ScenarioFile::parse(&text).unwrap();
-        swimlet_sim::run(&file.scenario, 1).unwrap().failures
+        run(&file.scenario, 1).unwrap().failures
     };
     assert!(failures("30s")[0].text.contains("node 4"));
     assert_eq!(failures("100s"), []);
+}
+
+/// Node 7 is frozen from 20 s to 28 s, so its replicas leave after about 3 s, and return within a second.
+#[test]
+fn expectations_about_replicas_fail_unless_they_hold() {
+    let freeze = outage::scenario("", &[(20.0, 8, outage::FREEZE)]).replace("150s", "40s");
+    for (expect, failure) in [
+        (
+            "replicas_leave = { of = 'every', after = '1s', within = '6s' }",
+            None,
+        ),
+        (
+            "replicas_leave = { of = 'every', within = '1s' }",
+            Some("node 7 left from"),
+        ),
+        (
+            "replicas_leave = { of = 'every', after = '6s', within = '9s' }",
+            Some("node 7 left from"),
+        ),
+        (
+            "replicas_leave = { of = [6], within = '30s' }",
+            Some("node 6 did not all leave"),
+        ),
+        (
+            "replicas_stay = { of = 'every' }",
+            Some("node 7 did not stay"),
+        ),
+        ("replicas_return = { of = 'every', within = '2s' }", None),
+        (
+            "replicas_return = { of = 'every', within = '10ms' }",
+            Some("node 7 returned after"),
+        ),
+        (
+            "replicas_return = { of = [7], within = '2s' }",
+            Some("node 7 returned after"),
+        ),
+    ] {
+        let scenario = parse_scenario(&format!("{freeze}[[expect]]\n{expect}")).unwrap();
+        let failures = run(&scenario, 1).unwrap().failures;
+        let holds = failure.map_or(failures.is_empty(), |words| {
+            failures.first().is_some_and(|it| it.text.contains(words))
+        });
+        assert!(holds, "{expect}: {failures:?}");
+    }
+}
+
+#[test]
+fn the_trace_and_the_summary_show_who_marked_and_restored_replicas() {
+    let faults = [(20.0, 8, outage::FREEZE), (40.0, 0, outage::CRASH)];
+    let expect = "[[expect]]\nreplicas_return = { of = 'every', within = '2s' }";
+    let scenario = parse_scenario(&(outage::scenario("", &faults) + expect)).unwrap();
+    let mut steps = Vec::new();
+    let outcome = run_with(&scenario, 1, |record| match record.what {
+        What::ReplicasLeft { by, .. } => steps.push(("left", by)),
+        What::ReplicasReturned { by, .. } => steps.push(("returned", by)),
+        What::Written { .. } => steps.push(("node", Writer::Swimlet)),
+        _ => {}
+    })
+    .unwrap();
+    assert_eq!(
+        steps,
+        ["left", "returned", "left", "node"].map(|it| (it, Writer::Swimlet))
+    );
+    assert!(outcome.failures[0].text.contains("did not return"));
+    let json = serde_json::to_value(&outcome).unwrap();
+    let replicas = json["summary"]["replicas"].as_array().unwrap();
+    let restored_by = Vec::from_iter(replicas.iter().map(|it| it["restored_by"].as_str()));
+    assert_eq!(restored_by, [Some("swimlet"), None]);
 }

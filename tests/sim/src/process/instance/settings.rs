@@ -4,9 +4,11 @@
 use std::sync::Arc;
 
 use swimlet_judge::{Input, NodeRef};
-use swimlet_protocol::Moment;
+use swimlet_protocol::{MemberKey, Moment};
+use swimlet_roles::{AggregatorInput, MemberEvent};
 
 use super::{Instance, Io};
+use crate::env::Env;
 use crate::process::config;
 
 impl Instance {
@@ -27,6 +29,28 @@ impl Instance {
         for node in nodes {
             let policy = config::policy(io.env, &node);
             self.feed_judge(io, Input::Policy { node, policy });
+        }
+        if let Some(client) = self.client() {
+            let work = client.apply_modes(io.env);
+            self.run_client(io, work);
+        }
+    }
+
+    /// Passes a member's event to its aggregator, unless a setting has the queue between them drop it.
+    pub(super) fn pass_to_aggregator(&mut self, env: &Env, event: MemberEvent) {
+        let is_lost = |key: &MemberKey| {
+            let host = env
+                .members
+                .find(*key)
+                .map(|member| env.members.host(member));
+            host.is_some_and(|host| env.settings.drops_signs_of_life(host, env.now()))
+        };
+        let alive = (env.settings.may_drop_signs_of_life()).then(|| event.vouches_for());
+        let Some(alive) = alive.filter(|alive| alive.iter().any(is_lost)) else {
+            return self.feed_aggregator(env, AggregatorInput::Member(event));
+        };
+        for input in alive.into_iter().map(Input::SignOfLifeDropped) {
+            self.feed_aggregator(env, AggregatorInput::Client(input));
         }
     }
 
