@@ -27,7 +27,7 @@ fn times_to_mark(name: &str, lease: Span, seeds: u64, start: fn(&What) -> bool) 
 }
 
 #[test]
-fn the_leaders_node_is_marked_within_7_s_at_the_median() {
+fn the_replicas_of_the_leaders_node_are_marked_within_7_s_at_the_median() {
     for lease in [Span::from_secs(40), SLOW_LEASES, Span::ZERO] {
         let is_crash = |what: &What| matches!(what, What::Crashed { .. });
         let mut times = times_to_mark("leader-host-fails", lease, 9, is_crash);
@@ -63,14 +63,14 @@ fn a_node_lost_in_a_cluster_restart_is_marked_within_60_s_of_the_election() {
 
 /// One crash per cluster, because flap damping slows a node's third failure on purpose.
 #[test]
-fn in_small_clusters_99_percent_of_crashes_are_marked_within_7_s() {
+fn in_small_clusters_99_percent_of_crashes_are_marked_within_6_s() {
     const CRASHES: u64 = 200;
     for nodes in [4, 5, 7, 10] {
         let world = |seed| detection(nodes, Profile::Default, 1, seed, || {}).unwrap();
         let worlds: Vec<_> = (1..=CRASHES).map(world).collect();
         let times = Times::of_all(&worlds);
         assert!(worlds.iter().all(|world| world.micros.len() == 1));
-        assert!(times.p99_ms <= 7_000, "{nodes} nodes: {times:?}");
+        assert!(times.p99_ms <= 6_000, "{nodes} nodes: {times:?}");
     }
 }
 

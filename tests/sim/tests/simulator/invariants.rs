@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use swimlet_judge::{Rule, Verdict};
 use swimlet_protocol::{MemberState, Moment};
-use swimlet_scenario::{Fault, KubeletState, Ppm, Span, Target, Topology};
+use swimlet_scenario::{Fault, KubeletState, Ppm, Target, Topology};
 use swimlet_sim::{
     Facts, FaultId, Invariants, MemberId, Name, NodeFacts, NodeId, PodChange, Reach, Record, Truth,
     What,
@@ -65,7 +65,6 @@ impl Default for FakeRun {
                 nodes: 2,
                 zones: 1,
                 aggregators: 0,
-                node_mark_delay: Span::ZERO,
                 ..Topology::default()
             },
             histories: [vec![(at(0), HEALTHY)], vec![(at(0), HEALTHY)]],
@@ -214,20 +213,20 @@ fn violated(facts: &FakeRun, records: &[Record]) -> Vec<Name> {
 fn crashed() -> FakeRun {
     let mut facts = FakeRun::default();
     facts.histories[0].push((at(100), POWERED_OFF));
-    facts.now = at(110);
+    facts.now = at(145);
     facts.answered = Some(at(100));
     facts
 }
 
 #[test]
 fn marking_a_crashed_node_violates_nothing() {
-    let writes = [record(105, mark_event(Verdict::Unreachable, 101))];
+    let writes = [record(140, mark_event(Verdict::Unreachable, 101))];
     assert_eq!(violated(&crashed(), &writes), []);
 }
 
 #[test]
 fn evidence_from_before_the_last_status_update_violates_fresh() {
-    let stale = [record(105, mark_event(Verdict::Unreachable, 10))];
+    let stale = [record(140, mark_event(Verdict::Unreachable, 10))];
     assert_eq!(violated(&crashed(), &stale), [Name::Fresh]);
 }
 
@@ -256,7 +255,6 @@ fn a_mark_of_pods_is_checked_like_that_of_a_node() {
 #[test]
 fn a_mark_before_the_node_mark_delay_violates_delayed() {
     let mut facts = crashed();
-    facts.topology.node_mark_delay = Topology::default().node_mark_delay;
     facts.now = at(140);
     let mark = |seconds| [record(seconds, mark_event(Verdict::Unreachable, 101))];
     assert_eq!(violated(&facts, &mark(135)), [Name::Delayed]);
@@ -270,10 +268,10 @@ fn a_mark_before_the_node_mark_delay_violates_delayed() {
 
 #[test]
 fn overwriting_a_mark_or_reusing_evidence_violates_once() {
-    let first = record(105, mark_event(Verdict::Unreachable, 101));
-    let second = record(106, mark_event(Verdict::Unreachable, 102));
+    let first = record(140, mark_event(Verdict::Unreachable, 101));
+    let second = record(141, mark_event(Verdict::Unreachable, 102));
     let reverted = record(
-        105,
+        140,
         What::TakenBack {
             node: NODE,
             ours: true,
@@ -306,7 +304,7 @@ fn a_mark_during_a_pause_or_hold_violates_obedient() {
             },
         )
     };
-    let marked = record(105, mark_event(Verdict::Unreachable, 101));
+    let marked = record(140, mark_event(Verdict::Unreachable, 101));
     let target = Target::Nodes(vec![0]);
     for fault in [Fault::Pause, Fault::Hold { target }] {
         let facts = crashed();
@@ -487,7 +485,7 @@ fn an_echo_before_an_api_server_crashes_protects_a_deaf_node_only_if_a_suspect_s
         facts.echoed[1] = Some(at(99));
         facts.now = at(105);
         let crash = record(100, What::Crashed { node: NodeId(1) });
-        let mark = record(105, mark_event(Verdict::Unreachable, 50));
+        let mark = record(140, mark_event(Verdict::Unreachable, 50));
         invariants.records(&facts, &[crash, mark]);
         invariants
             .violations()

@@ -105,11 +105,10 @@ fn agents_that_share_a_cpu_recover_from_restarting_together() {
 }
 
 #[test]
-fn without_a_delay_a_lost_zone_is_marked_within_eight_seconds() {
+fn the_replicas_of_a_lost_zone_are_marked_within_eight_seconds() {
     let (mut world, idle) = idle_cluster(
         200,
-        "fault = [{ at = '20s', what.crash = { target = { zone = 1 } } }]\n\
-         setting = [{ what.pool = { node_mark_delay = '0s' } }]",
+        "fault = [{ at = '20s', what.crash = { target = { zone = 1 } } }]",
     );
     let leader = world.leader().unwrap();
     let before = world.cpu_time(leader);

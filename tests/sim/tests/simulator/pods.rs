@@ -42,15 +42,12 @@ fn is_unknown(world: &World) -> bool {
     world.ready(NODE).unwrap().status == ReadyStatus::Unknown
 }
 
-/// A cluster whose leader has just marked a crashed Node, and none of its pods.
+/// A cluster whose leader has just marked a crashed Node, and of its pods only the replicas.
 fn just_marked() -> World {
-    let mut world = settled(Topology {
-        node_mark_delay: Span::ZERO,
-        ..Topology::default()
-    });
+    let mut world = settled(Topology::default());
     world.inject(crash(target()));
-    assert!(world.run_until(secs(20), is_unknown));
-    assert_eq!(patched(&world), 0);
+    assert!(world.run_until(secs(45), is_unknown));
+    assert_eq!(patched(&world), REPLICAS);
     world
 }
 
@@ -93,7 +90,11 @@ fn pods_follow_their_node_although_each_request_takes_over_two_seconds() {
     let by = Span::from_millis(2_500);
     world.inject(Fault::ApiSlow { by });
     world.run_for(secs(15));
-    assert_eq!(patched(&world), 0, "the kubelet may yet revert the mark");
+    assert_eq!(
+        patched(&world),
+        REPLICAS,
+        "the kubelet may yet revert the mark"
+    );
     world.run_for(secs(30));
     assert_eq!(patched(&world), PODS);
 }

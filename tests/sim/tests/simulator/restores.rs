@@ -66,10 +66,10 @@ fn nothing_is_restored_after_a_reboot_a_long_outage_a_hold_or_a_pause_of_writes(
 }
 
 #[test]
-fn without_a_delay_only_the_kubelet_restores_pods() {
+fn without_a_delay_only_the_kubelet_restores_the_pods_of_a_marked_node() {
     for slow_loop in [SLOW_NODE_LOOP, SLOW_POD_LOOP] {
         let text = scenario(&format!("{NO_DELAY}{slow_loop}"), &[(20.0, 8, FREEZE)]);
-        assert_times(&text, &[24.0..=27.0], &[]);
+        assert_times(&text, &[MARKED], &[]);
     }
 }
 

@@ -84,9 +84,9 @@ fn shrinking_keeps_only_the_setting_that_matters_in_a_valid_file() {
 fn an_error_in_a_file_with_settings_names_its_place() {
     let valid = include_str!("../../scenarios/pool-limit.toml");
     for (from, to, expected) in [
-        ("max_marked", "limit", "line 12"),
+        ("max_marked", "limit", "line 11"),
         ("seeds", "seed", "line 4"),
-        ("[[setting]]", "[[settings]]", "line 10"),
+        ("[[setting]]", "[[settings]]", "line 9"),
         ("[6, 7, 8]", "[12]", "[[setting]] 1: node 12"),
         ("nodes = [6, 7, 8]", "at = \"1h\"", "[[setting]] 1: at = 1h"),
     ] {

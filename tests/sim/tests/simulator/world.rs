@@ -12,11 +12,9 @@ const fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-/// A cluster without a node mark delay.
 fn formed(nodes: u32, seed: u64) -> World {
     let topology = Topology {
         nodes,
-        node_mark_delay: Span::ZERO,
         ..Topology::default()
     };
     World::new(&topology, &Network::default(), seed).unwrap()
@@ -62,7 +60,7 @@ fn target_of(nodes: &[NodeId]) -> Target {
 }
 
 #[test]
-fn a_crashed_node_is_marked_once_after_3_to_8_s() {
+fn a_crashed_node_is_marked_once_after_40_to_45_s() {
     for seed in 10..16 {
         let mut world = formed(20, seed);
         let victim = worker(&world, seed as u32 % 17);
@@ -79,7 +77,7 @@ fn a_crashed_node_is_marked_once_after_3_to_8_s() {
         assert_eq!((node, verdict), (victim, Verdict::Unreachable));
         let took = at.since(crashed);
         assert!(
-            took >= secs(3) && took <= secs(8),
+            took >= secs(40) && took <= secs(45),
             "{took:?} {}",
             dump_records(&world)
         );
@@ -100,7 +98,7 @@ fn a_rebooted_node_becomes_ready_and_is_marked_again_after_a_second_crash() {
             target: target_of(&[victim]),
             returns,
         });
-        world.run_for(secs(30));
+        world.run_for(secs(50));
         world.end(crash);
         world.run_for(secs(60));
         assert_eq!(marks(&world).len(), 1, "{}", dump_records(&world));
@@ -114,11 +112,11 @@ fn a_rebooted_node_becomes_ready_and_is_marked_again_after_a_second_crash() {
             target: target_of(&[victim]),
             returns,
         });
-        world.run_for(secs(30));
+        world.run_for(secs(50));
         let marks = marks(&world);
         assert_eq!(marks.len(), 2, "{}", dump_records(&world));
         assert!(
-            marks[1].0.since(again) <= secs(8),
+            marks[1].0.since(again) <= secs(45),
             "{}",
             dump_records(&world)
         );
@@ -129,7 +127,7 @@ fn a_rebooted_node_becomes_ready_and_is_marked_again_after_a_second_crash() {
 fn a_seed_reproduces_its_run_and_the_golden_trace_hash() {
     /// Update this when the behaviour of the mesh or the judge changes. If it differs without such
     /// a change, the simulator is not deterministic across machines.
-    const TRACE: u64 = 0x6bf0_0084_63d0_934c;
+    const TRACE: u64 = 0xf90c_5fd0_d7db_33bc;
     let run = |seed: u64| {
         let mut world = formed(20, seed);
         world.inject(Fault::Weather {
@@ -141,7 +139,7 @@ fn a_seed_reproduces_its_run_and_the_golden_trace_hash() {
             target: Target::Random(1),
             returns: Return::Same,
         });
-        world.run_for(secs(30));
+        world.run_for(secs(50));
         (world.trace_hash(), world.counters(), marks(&world))
     };
     let (first, again, other) = (run(80), run(80), run(81));
