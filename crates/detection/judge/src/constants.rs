@@ -87,11 +87,13 @@ pub(crate) const HEALTH_COUNTED_MAX: u8 = 4;
 /// ([`crate::Input::Suspended`]).
 ///
 /// It is long enough for a loaded machine, where tasks run a few tenths of a second late: a pause
-/// costs one detection interval, which a busy core should not incur. It is short enough to be safe:
-/// one second is one round, one probe period and a quarter of the default failure threshold, so the
-/// rest of the threshold was observed by at least the two required rounds. One second of traffic
-/// also mostly fits in the socket buffers and is read before the next evaluation ([`LATE_LOOK`]),
-/// whereas a longer pause overflows them.
+/// costs a step's settling time, which a busy core should not incur. One second of traffic mostly fits
+/// in the socket buffers, whereas a longer pause overflows them.
+///
+/// A shorter stall can cover the whole failure threshold of replicas, but it creates no evidence.
+/// Witnesses on other hosts time their own probes, and a kubelet's [`ECHO_FLOOR`] counts from when this
+/// process saw its request stored. An answer that came in the stall is read before the next evaluation
+/// ([`LATE_LOOK`]), or else withdraws the decision during the live reads that precede every patch.
 pub const LATE_MAX: Duration = Duration::from_secs(1);
 /// The wake-up delay beyond which the judge postpones evaluating open cases by one [`TICK_OPEN`],
 /// so that queued inputs are handled before any decision. It is three ticks, a delay that an idle
@@ -192,7 +194,7 @@ pub const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);
 /// [`REPORT_INTERVAL`] and a margin.
 pub(crate) const ASK_UNHEARD_AFTER: Duration = Duration::from_secs(12);
 /// The minimum time that a kubelet gets to echo before its node is marked as unreachable. Echoes
-/// take 50 ms, or up to 1.2 s with a crash-looping container. It delays only a threshold of 1 s.
+/// take 50 ms, or up to 1.2 s with a crash-looping container. It delays only the first step.
 pub const ECHO_FLOOR: Duration = Duration::from_millis(1_500);
 /// The time within which a healthy kubelet echoes, unless the API server is slow.
 pub(crate) const ECHO_WITHIN: Duration = Duration::from_secs(2);

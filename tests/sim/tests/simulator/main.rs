@@ -22,6 +22,7 @@ mod pods;
 mod restores;
 mod scenario;
 mod settings;
+mod stalls;
 mod world;
 
 /// As in the simulator's binary.
