@@ -41,10 +41,31 @@ impl Output {
         last
     }
 
-    /// The names of the nodes that were marked.
+    /// The names of the Nodes that were marked.
     fn written(&self) -> Vec<&str> {
-        let written = self.summary()["written"].as_array().unwrap().iter();
-        written.map(|it| it["node"].as_str().unwrap()).collect()
+        self.nodes_in("written")
+    }
+
+    /// The names of the nodes whose replicas were marked.
+    fn replicas_marked(&self) -> Vec<&str> {
+        self.nodes_in("replicas_marked")
+    }
+
+    fn nodes_in(&self, list: &str) -> Vec<&str> {
+        let marks = self.summary()[list].as_array().unwrap().iter();
+        marks.map(|it| it["node"].as_str().unwrap()).collect()
+    }
+
+    /// Asserts that each marked Node waited for the default delay, and that its replica did not.
+    fn assert_both_steps(&self) {
+        assert_eq!(self.replicas_marked(), self.written());
+        let summary = self.summary();
+        for index in 0..self.written().len() {
+            let after = |list: &str| summary[list][index]["after_ms"].as_u64().unwrap();
+            // The delay counts from up to a probe period before the failure.
+            assert!(after("written") >= 39_000, "{summary}");
+            assert!(after("replicas_marked") < after("written"), "{summary}");
+        }
     }
 
     /// Whether an event of this kind contains `part`.
@@ -65,13 +86,14 @@ impl Output {
 fn a_lost_zone_is_marked() {
     let output = play("zone-loss");
     assert_eq!(output.written().len(), 4);
+    output.assert_both_steps();
     assert_eq!(output.summary()["false_writes"], 0);
     assert!(output.says("event", "BrakeOn"));
     assert!(output.shows("swimlet_nodes{verdict=\"Unreachable\"} 4"));
     assert!(output.shows("swimlet_condition_writes_total{outcome=\"written\"} 4"));
 }
 
-/// Scenarios 18 and 37: the leader on the small side steps down, and no node is marked.
+/// Scenarios 18 and 37: the leader on the small side steps down, and nothing is marked.
 #[test]
 fn the_small_side_of_a_partition_steps_down() {
     let output = play("partition");
@@ -82,6 +104,7 @@ fn the_small_side_of_a_partition_steps_down() {
     );
     assert!(output.says("stepped_down", "aggregator-"));
     assert!(output.says("event", "CutOffFromPeers"));
+    assert_eq!(output.replicas_marked(), [""; 0]);
     assert_eq!(output.written(), [""; 0]);
 }
 
@@ -89,6 +112,7 @@ fn the_small_side_of_a_partition_steps_down() {
 #[test]
 fn a_bad_firewall_rule_marks_no_node() {
     let output = play("bad-firewall");
+    assert_eq!(output.replicas_marked(), [""; 0]);
     assert_eq!(output.written(), [""; 0]);
     assert!(output.says("event", "BrakeOn"));
     assert!(output.says("verdict", "PortAnswers"));
@@ -96,12 +120,15 @@ fn a_bad_firewall_rule_marks_no_node() {
     assert!(output.shows("swimlet_brake_engaged{brake=\"minority\"} 1"));
 }
 
-/// Scenario 2: flap damping hides brief outages after the second, but not a permanent failure.
+/// Scenario 2: flap damping hides brief outages after the fourth, but not a permanent failure. No brief
+/// outage changes the Node.
 #[test]
-fn a_flapping_node_is_marked_twice_and_when_it_dies() {
+fn the_replica_of_a_flapping_node_is_marked_four_times_and_when_it_dies() {
     let output = play("flapping");
-    assert_eq!(output.written(), ["node-12"]);
-    assert_eq!(output.summary()["written"][0]["times"], 3);
+    assert_eq!(output.replicas_marked(), ["node-12"]);
+    assert_eq!(output.summary()["replicas_marked"][0]["times"], 5);
+    assert_eq!(output.written(), [""; 0]);
+    assert!(output.shows("swimlet_mark_delayed_nodes 1"));
     assert!(output.says("verdict", "NoPacketAndNoEcho"));
     assert_eq!(output.summary()["false_writes"], 0);
     assert!(output.says("explain", "node-12"));
@@ -113,6 +140,7 @@ fn a_flapping_node_is_marked_twice_and_when_it_dies() {
 fn a_pod_fails_over_only_after_its_machine_is_off() {
     let output = play("failover");
     assert_eq!(output.written(), ["node-12"]);
+    output.assert_both_steps();
     let fences = output.0.iter().filter(|line| line["event"] == "fence");
     let mut phases: Vec<_> = fences.map(|it| it["phase"].as_str().unwrap()).collect();
     phases.dedup();

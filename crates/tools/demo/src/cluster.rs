@@ -7,7 +7,6 @@ use std::time::Duration;
 use anyhow::Context;
 use futures::future::try_join_all;
 use swimlet_fake_api::{FakeApi, HollowKubelet, HollowPod, KubeletSpec, Options as FakeApiOptions};
-use swimlet_judge::DEFAULT_NODE_MARK_DELAY;
 use swimlet_process::OwnMetrics;
 use swimlet_protocol::{Identity, MemberKey, NodeName, Role};
 use swimlet_transport::Transport;
@@ -15,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::loopback::{AGGREGATORS, Loopback, NAMESPACE, Place};
 use crate::scenario::Scenario;
-use crate::{AgentPods, replicas};
+use crate::{AgentPods, create_replicas};
 use swimlet_agent as agent;
 use swimlet_aggregator::{self as aggregator, Aggregator};
 use swimlet_member::{Seed, Subscriber, Tasks};
@@ -135,7 +134,7 @@ impl DemoCluster {
             demo.add_aggregator(&hosts, index, scenario).await?;
         }
         let nodes = Vec::from_iter((1..=count).map(node_name));
-        replicas::create(demo.fake_api.client()?, &nodes).await?;
+        create_replicas(demo.fake_api.client()?, &nodes).await?;
         for index in 1..=count {
             demo.add_node(&hosts, index, count).await?;
         }
@@ -284,9 +283,6 @@ impl DemoCluster {
         };
         let node = node_name(index).parse()?;
         let mut spec = hosts.aggregator(place, node, self.fake_api.config(USER_AGENT))?;
-        if scenario.is_none() {
-            spec.kube.node_mark_delay = DEFAULT_NODE_MARK_DELAY;
-        }
         if scenario == Some(Scenario::Failover) {
             // The fencer expects the Lease's holder in the form NAME_SUFFIX.
             spec.kube.election.identity.push_str("_0");

@@ -17,7 +17,7 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
 use swimlet_fence::TAINT_KEY;
-use swimlet_judge::Verdict;
+use swimlet_judge::{DEFAULT_NODE_MARK_DELAY, Verdict};
 use swimlet_member::Tasks;
 use swimlet_policy::{NodeFence, Phase};
 use swimlet_process::Shutdown;
@@ -34,13 +34,13 @@ use crate::outcome::{Milestone, Outcome};
 use crate::printer::{Tone, format_names};
 use crate::snapshot::is_ready;
 
-/// From the failure to the node's return, which takes about 30 s.
-const TIMEOUT: Duration = Duration::from_secs(100);
+/// From the failure to the node's return, which takes about 40 s more than the node mark delay.
+const TIMEOUT: Duration = DEFAULT_NODE_MARK_DELAY.saturating_add(Duration::from_secs(100));
 const SIMULATED: &str = "the API server, the kubelets, the machine with its Redfish BMC, and the \
                          StatefulSet, scheduling and volume controllers";
 /// The events in the summary: the name, the text, and what Kubernetes does alone.
 const MILESTONES: [(&str, &str, &str); 6] = [
-    ("unknown", "node marked", "40 to 60 s"),
+    ("unknown", "Node marked", "40 to 60 s"),
     ("powered_off", "machine off", "never"),
     ("tainted", "node out of service", "only by an operator"),
     (
@@ -113,7 +113,10 @@ impl Failover<'_, '_> {
         let name = self.node.name.to_string();
         let text = format!("the production fencer runs too. Simulated: {SIMULATED}");
         self.incident.step("fencer", &text, json!({}));
-        let text = format!("the StatefulSet pod {POD} runs on {name}, with the volume {VOLUME}");
+        let text = format!(
+            "the StatefulSet pod {POD} runs on {name}, with the volume {VOLUME}. It is no replica, so it \
+             waits for the Node's mark"
+        );
         let fields = json!({ "node": name, "pod": POD, "uid": self.old_uid });
         self.incident.step("workload", &text, fields);
         let fault = format!(
@@ -144,8 +147,9 @@ impl Failover<'_, '_> {
         Ok(Outcome {
             fault,
             suppressed: format!(
-                "Nothing was released until the BMC reported Off. The power stayed on for \
-                 powerOffDelaySeconds: {POWER_OFF_DELAY_S} s here, 60 s by default."
+                "{POD} and the fence waited for the Node's mark. Nothing was released until the BMC \
+                 reported Off. The power stayed on for powerOffDelaySeconds: {POWER_OFF_DELAY_S} s \
+                 here, 60 s by default."
             ),
             failed: [name].into(),
             references: &["kubectl get nodefences -o wide", "docs/operate/fencing.md"],

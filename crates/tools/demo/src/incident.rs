@@ -1,5 +1,5 @@
 //! Follows a scenario as an operator would: through the leader's decisions and metrics, and the
-//! Nodes and Events on the API server.
+//! Nodes, pods and Events on the API server.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,9 +14,9 @@ use swimlet_roles::VIEW_EVERY;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::cluster::{DemoAggregator, DemoCluster};
-use super::observed::{Mark, Observed};
+use super::observed::{Mark, Observed, ReplicaMark};
 use super::outcome::Outcome;
-use super::printer::{Tone, millis};
+use super::printer::{Tone, format_seconds, millis};
 use super::runner::Runner;
 use super::snapshot::{self, Snapshot};
 use swimlet_api::v1;
@@ -29,8 +29,9 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(90);
 /// The maximum age of a gauge: its refresh interval, plus a margin for a busy machine.
 const GAUGES_LAG: Duration = VIEW_EVERY.saturating_add(Duration::from_secs(1));
 /// The leader's metrics that the summary shows, unless they are 0.
-const METRICS: [&str; 4] = [
+const METRICS: [&str; 5] = [
     catalogue::NODES,
+    catalogue::MARK_DELAYED,
     catalogue::BRAKE,
     catalogue::WRITES,
     catalogue::NOTICES,
@@ -194,14 +195,15 @@ impl<'a> Incident<'a> {
             self.observed.verdicts = judged;
         }
         let snapshot = Snapshot::read(&self.runner.client).await?;
+        self.print_replica_changes(&snapshot);
         self.print_ready_changes(&snapshot);
         self.observed.snapshot = snapshot;
         self.print_events().await
     }
 
-    /// Prints the members' notifications, with decisions grouped by aggregator, verdict and rule.
+    /// Prints the members' notifications, and consecutive decisions of the same kind on one line.
     fn print_notifications(&mut self) {
-        let mut decided: BTreeMap<_, Vec<Decision>> = BTreeMap::new();
+        let mut decided: Vec<(_, Vec<Decision>)> = Vec::new();
         while let Ok(Notification { by, what }) = self.runner.notifications.try_recv() {
             match what {
                 Activity::Leads(leads) => {
@@ -242,10 +244,11 @@ impl<'a> Incident<'a> {
                     self.step("verification", &text, self.with_elapsed(json!({})));
                 }
                 Activity::Decided(decision) => {
-                    let group = decided
-                        .entry((by, decision.verdict.as_str(), decision.rule.as_str()))
-                        .or_default();
-                    group.push(*decision);
+                    let key = (by, decision.verdict.as_str(), decision.rule.as_str());
+                    match decided.last_mut() {
+                        Some((last, group)) if *last == key => group.push(*decision),
+                        _ => decided.push((key, vec![*decision])),
+                    }
                 }
                 Activity::Mesh(_) | Activity::Round { .. } => {}
             }
@@ -276,7 +279,31 @@ impl<'a> Incident<'a> {
             .print(tone, "verdict", &text, self.with_elapsed(fields));
     }
 
-    /// Prints the changes of Ready conditions since the last snapshot, and records new marks.
+    /// Prints the replicas that left or rejoined their Service since the last snapshot, and records
+    /// new marks.
+    fn print_replica_changes(&mut self, now: &Snapshot) {
+        let (before, after) = (&self.observed.snapshot.replicas, self.fault_at.elapsed());
+        let left = Vec::from_iter(before.difference(&now.replicas).cloned());
+        let returned = Vec::from_iter(now.replicas.difference(before).cloned());
+        for node in &left {
+            let mark = self.observed.marked_replicas.entry(node.clone());
+            mark.or_insert(ReplicaMark { after, count: 0 }).count += 1;
+        }
+        let marked = format!("NotReady after {} (step 1)", format_seconds(after));
+        for (event, nodes, state) in [
+            ("replicas_not_ready", left, marked.as_str()),
+            ("replicas_ready_again", returned, "Ready again"),
+        ] {
+            let text = match &nodes[..] {
+                [] => continue,
+                [node] => format!("the replica on {node} is {state}"),
+                nodes => format!("the replicas on {} are {state}", nodes.join(", ")),
+            };
+            self.timed_step(Tone::Good, event, &text, json!({ "nodes": nodes }));
+        }
+    }
+
+    /// Prints the changes of the Nodes' Ready conditions since the last snapshot, and records new marks.
     fn print_ready_changes(&mut self, now: &Snapshot) {
         let mut changed: BTreeMap<(&str, &str), Vec<&str>> = BTreeMap::new();
         for (node, (status, reason)) in &now.nodes {
@@ -300,7 +327,7 @@ impl<'a> Incident<'a> {
                 let text = format!("{subject} {is} Ready again, as reported by the kubelet");
                 ("ready_again", text)
             } else {
-                let text = format!("{subject} {is} Ready={status}, {reason}");
+                let text = format!("{subject} {is} Ready={status}, {reason} (step 2)");
                 ("unknown", text)
             };
             let fields = json!({ "nodes": nodes, "reason": reason });

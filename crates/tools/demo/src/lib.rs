@@ -26,6 +26,7 @@ use swimlet_process::switch_flag;
 
 pub use agent_pods::AgentPods;
 pub use loopback::{AGGREGATORS, Loopback, NAMESPACE, Place};
+pub use replicas::create_replicas;
 pub use run::run;
 
 /// The minimum cluster size. With two nodes, each is the other's only witness besides the
@@ -70,7 +71,7 @@ pub fn command() -> Command {
                 .value_name("NAME")
                 .conflicts_with("kill")
                 .value_parser(value_parser!(Scenario))
-                .help("Run an incident scenario, without a node mark delay; each takes up to two minutes"),
+                .help("Run an incident scenario; each takes up to two minutes"),
         )
         .arg(switch_flag(
             "json",

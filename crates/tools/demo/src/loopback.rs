@@ -134,7 +134,7 @@ impl Loopback {
         })
     }
 
-    /// Returns the spec of an aggregator on `node`, in enforce mode and without a node mark delay.
+    /// Returns the spec of an aggregator on `node`, in enforce mode and with the default timing.
     pub fn aggregator(
         &self,
         place: Place,
@@ -151,15 +151,12 @@ impl Loopback {
             host: Some(node),
             restores_pods: true,
             monitors_pod_network: false,
-            kube: KubeClientConfig {
-                node_mark_delay: Duration::ZERO,
-                ..KubeClientConfig::new(
-                    self.cluster.clone(),
-                    Mode::Enforce,
-                    election,
-                    random_seed(),
-                )
-            },
+            kube: KubeClientConfig::new(
+                self.cluster.clone(),
+                Mode::Enforce,
+                election,
+                random_seed(),
+            ),
             member: self.member(Role::Aggregator, place, 0)?,
             clients: Clients::from_config(api)?,
             subscriber: self.subscriber.clone(),

@@ -8,7 +8,7 @@ use swimlet_judge::Verdict;
 
 use super::snapshot::Snapshot;
 
-/// The result of the latest poll, and the nodes marked so far.
+/// The result of the latest poll, and the marks so far.
 #[derive(Default)]
 pub(super) struct Observed {
     pub(super) snapshot: Snapshot,
@@ -16,6 +16,9 @@ pub(super) struct Observed {
     pub(super) leader: String,
     /// The leader's verdict for every node. It keeps its last value while there is no leader.
     pub(super) verdicts: v1::Verdicts,
+    /// The first step's marks, by node.
+    pub(super) marked_replicas: BTreeMap<String, ReplicaMark>,
+    /// The second step's marks, by node.
     pub(super) marked: BTreeMap<String, Mark>,
     /// Selected lines from the latest read of the leader's `/metrics`.
     pub(super) metrics: Vec<String>,
@@ -31,15 +34,29 @@ pub(super) struct Mark {
     pub(super) count: u32,
 }
 
+/// The history of NotReady on one node's replica.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct ReplicaMark {
+    /// The time from the preceding fault to the first mark.
+    pub(super) after: Duration,
+    /// How often the replica was marked.
+    pub(super) count: u32,
+}
+
 impl Observed {
     pub(super) fn has_verdict(&self, node: &str, verdict: Verdict) -> bool {
         let entry = self.verdicts.nodes.iter().find(|entry| entry.name == node);
         entry.is_some_and(|entry| entry.verdict == verdict.as_str())
     }
 
-    /// Whether the node and at least one of its pods are Ready.
+    /// Whether the node's replica is in its Service.
+    pub(super) fn has_ready_replica(&self, node: &str) -> bool {
+        self.snapshot.replicas.contains(node)
+    }
+
+    /// Whether the node and its replica are Ready.
     pub(super) fn is_serving(&self, node: &str) -> bool {
-        self.snapshot.status(node) == "True" && self.snapshot.serving.contains(node)
+        self.snapshot.status(node) == "True" && self.has_ready_replica(node)
     }
 
     /// Whether the node is marked, and its pods are out of their Services.

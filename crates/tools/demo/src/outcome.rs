@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::observed::{Mark, Observed};
+use super::observed::{Mark, Observed, ReplicaMark};
 use super::printer::{format_seconds, millis};
 
 pub(super) struct Outcome {
@@ -48,11 +48,15 @@ impl Outcome {
             } = mark;
             json!({ "node": node, "reason": reason, "after_ms": millis(*after), "times": count })
         });
+        let replicas = observed.marked_replicas.iter().map(|(node, mark)| {
+            json!({ "node": node, "after_ms": millis(mark.after), "times": mark.count })
+        });
         let mut object = json!({
             "event": "summary",
             "scenario": scenario,
             "nodes": observed.snapshot.nodes.len(),
             "happened": self.fault,
+            "replicas_marked": replicas.collect::<Vec<_>>(),
             "written": marked.collect::<Vec<_>>(),
             "false_writes": self.false_positives(observed),
             "withheld": self.suppressed,
@@ -71,7 +75,12 @@ impl Outcome {
         // Writing to a String cannot fail.
         let _ = writeln!(
             text,
-            "Marked             {}",
+            "Replicas marked    {}",
+            format_replica_marks(&observed.marked_replicas)
+        );
+        let _ = writeln!(
+            text,
+            "Nodes marked       {}",
             format_marks(&observed.marked)
         );
         if self.milestones.is_empty() {
@@ -98,7 +107,28 @@ impl Outcome {
     }
 }
 
-/// Lists the marked nodes, one line per reason.
+/// Lists the nodes whose replicas were marked.
+fn format_replica_marks(marked: &BTreeMap<String, ReplicaMark>) -> String {
+    let Some(latest) = marked.values().map(|mark| mark.after).max() else {
+        return "none.".to_owned();
+    };
+    let name = |(node, mark): (&String, &ReplicaMark)| match mark.count {
+        1 => node.clone(),
+        count => format!("{node} ({count} times)"),
+    };
+    let names = Vec::from_iter(marked.iter().map(name)).join(", ");
+    let first = if marked.values().any(|mark| mark.count > 1) {
+        "the first time "
+    } else {
+        ""
+    };
+    format!(
+        "NotReady on {names}, {first}within {}.",
+        format_seconds(latest)
+    )
+}
+
+/// Lists the marked Nodes, one line per reason.
 fn format_marks(marked: &BTreeMap<String, Mark>) -> String {
     let mut by_reason: BTreeMap<&str, (Vec<&str>, Duration)> = BTreeMap::new();
     for (node, mark) in marked {
@@ -107,7 +137,7 @@ fn format_marks(marked: &BTreeMap<String, Mark>) -> String {
         *latest = mark.after.max(*latest);
     }
     if by_reason.is_empty() {
-        return "no node.".to_owned();
+        return "none.".to_owned();
     }
     let line = |(reason, (nodes, latest)): (&str, (Vec<&str>, Duration))| {
         let (names, latest) = (nodes.join(", "), format_seconds(latest));

@@ -1,4 +1,4 @@
-//! The demo's ReplicaSet `web`, which has a pod on every node.
+//! The ReplicaSet `web` of a loopback cluster, which has a pod on every node.
 
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::Pod;
@@ -6,8 +6,14 @@ use kube::api::{Api, PostParams};
 use kube::{Client, Resource};
 use serde_json::json;
 
-/// Creates the ReplicaSet and its pods. Call it before the kubelets of `nodes` start.
-pub(crate) async fn create(client: Client, nodes: &[String]) -> anyhow::Result<()> {
+/// Returns the node of a pod of the ReplicaSet, and `None` for any other pod.
+pub(crate) fn node_of(pod: &str) -> Option<&str> {
+    pod.strip_prefix("web-")
+}
+
+/// Creates a ReplicaSet in the namespace `default`, with a pod on each of `nodes`. Call it before
+/// their kubelets start.
+pub async fn create_replicas(client: Client, nodes: &[String]) -> anyhow::Result<()> {
     let (labels, params) = (json!({"app": "web"}), PostParams::default());
     let set: ReplicaSet = serde_json::from_value(json!({
         "metadata": {"name": "web"},

@@ -73,15 +73,11 @@ impl Runner {
     /// Describes the cluster, and waits until it is ready for a fault.
     pub(super) async fn start(&mut self, cluster: &DemoCluster) -> anyhow::Result<()> {
         let nodes = self.options.nodes;
-        let settings = match self.options.scenario {
-            Some(_) => "; nodeMarkDelay=0s, to be brief",
-            None => "",
-        };
         self.print(
             Tone::Neutral,
             "start",
             &format!(
-                "{nodes} nodes in 3 zones, each with an agent; 3 aggregators; one fake API server{settings}"
+                "{nodes} nodes in 3 zones, each with an agent; 3 aggregators; one fake API server"
             ),
             json!({ "nodes": nodes }),
         );

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use clap::ValueEnum;
 use serde_json::json;
-use swimlet_judge::{DAMPING_FROM, Verdict};
+use swimlet_judge::{DAMPING_FROM, DEFAULT_NODE_MARK_DELAY, Verdict};
 
 use super::cluster::{DemoCluster, DemoNode};
 use super::failover;
@@ -15,17 +15,21 @@ use super::incident::Incident;
 use super::outcome::Outcome;
 use super::printer::{format_names, format_seconds};
 use super::runner::Runner;
+use super::snapshot;
 
-/// The timeout for marking nodes. It covers the slowest case in any scenario: missed heartbeats.
+/// The timeout for each step of a mark. It covers missed heartbeats, and the node mark delay.
 const MARK_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout for reporting a missing agent (30 s), or for a new leader to reach its verdicts.
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(90);
 /// The timeout for the mesh and the nodes to recover.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(90);
-/// The length of a flapping node's outage. A node that had not flapped would be marked by then.
+/// The length of an outage that flap damping hides. Without damping, it would mark the replica.
 const FLAP_DURATION: Duration = Duration::from_millis(6_500);
-/// The number of outages that are marked before flap damping begins.
-const UNDAMPED_OUTAGES: u32 = DAMPING_FROM - 1;
+/// The least time after such an outage, so that peers do not take it and the next for a single one.
+const FLAP_GAP: Duration = Duration::from_secs(2);
+/// The number of marks after which flap damping has raised the replicas' failure threshold from 1 s
+/// to 8 s, which exceeds [`FLAP_DURATION`].
+const MARKED_OUTAGES: u32 = DAMPING_FROM + 1;
 /// The number of outages between those and the permanent one.
 const FLAPS: u32 = 2;
 
@@ -65,12 +69,13 @@ impl Scenario {
             Self::Flapping => flapping(&mut incident).await?,
             Self::Failover => failover::run(&mut incident).await?,
         };
+        check_marks(cluster, &outcome.failed)?;
         incident.print_summary(&self.name(), &outcome);
         Ok(())
     }
 }
 
-/// A third of the cluster fails at once, and is marked as quickly as a single node.
+/// A third of the cluster fails at once, and both steps follow as for a single node.
 async fn zone_loss(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
     let leader = incident.leader().await?;
     let mut others = incident.cluster.aggregators.iter();
@@ -86,28 +91,21 @@ async fn zone_loss(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
         lost.name
     );
     incident.record_fault(&fault, &nodes);
-    wait_until_marked(incident, &nodes).await?;
+    wait_until_replicas_leave(incident, &nodes).await?;
     explain_first(incident, &nodes).await?;
+    wait_until_marked(incident, &nodes).await?;
     incident.read_metrics().await?;
     incident.cluster.power_on_zone(&lost.zone).await?;
     incident.step("returned", "power is restored", json!({ "nodes": nodes }));
     wait_until_serving(incident, &nodes).await?;
-    let failed: BTreeSet<_> = nodes.into_iter().collect();
-    let marked: BTreeSet<_> = incident.observed.marked.keys().cloned().collect();
-    ensure!(
-        marked == failed,
-        "marked nodes: {}; failed nodes: {}",
-        format_names(&marked),
-        format_names(&failed)
-    );
     Ok(Outcome {
         fault,
         suppressed:
-            "No node in the other zones was marked. If one of those zones had still reached \
+            "Nothing in the other zones was marked. If one of those zones had still reached \
                    an unresponsive node, the circuit breaker graded would have suppressed marking \
                    it."
             .to_owned(),
-        failed,
+        failed: nodes.into_iter().collect(),
         references: &[
             "kubectl swimlet status",
             "docs/operate/alerts.md#swimletmanynodesfell",
@@ -116,7 +114,7 @@ async fn zone_loss(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
     })
 }
 
-/// The leader is on the minority side and still reaches the API server. No node may be marked.
+/// The leader is on the minority side and still reaches the API server. Nothing may be marked.
 async fn partition(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
     let former = incident.leader().await?;
     let cut_off = names(incident.cluster.nodes_in_zone(&former.zone));
@@ -148,7 +146,6 @@ async fn partition(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
     incident.step("returned", "the partition has healed", json!({}));
     let all: Vec<_> = cut_off.iter().chain(&outside).cloned().collect();
     wait_until_alive(incident, &all).await?;
-    ensure_nothing_marked(incident)?;
     Ok(Outcome {
         fault,
         suppressed: format!(
@@ -200,10 +197,9 @@ async fn bad_firewall(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
     let text = "the firewall rule is removed";
     incident.step("returned", text, json!({ "nodes": nodes }));
     wait_until_alive(incident, &nodes).await?;
-    ensure_nothing_marked(incident)?;
     Ok(Outcome {
         fault,
-        suppressed: "No node was marked. The kubelet ports responded, so the hosts are up (rule \
+        suppressed: "Nothing was marked. The kubelet ports responded, so the hosts are up (rule \
                    PortAnswers). While the leader sees half of the nodes or fewer, the circuit \
                    breaker minority also lets it mark only nodes whose heartbeats have stopped."
             .to_owned(),
@@ -217,15 +213,16 @@ async fn bad_firewall(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
     })
 }
 
-/// The first two outages and the permanent failure are marked; the outages in between are not.
+/// The first four outages and the permanent failure mark the replica; the outages in between do not.
+/// The scenario ends before the Node's delay does.
 async fn flapping(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
     let node = incident.cluster.nodes.last().context("there is no node")?;
     let name = node.name.to_string();
     let nodes = [name.clone()];
-    for _ in 0..UNDAMPED_OUTAGES {
+    for _ in 0..MARKED_OUTAGES {
         node.crash().await?;
         incident.record_fault(&format!("{name} goes down"), &nodes);
-        wait_until_marked(incident, &nodes).await?;
+        wait_until_replicas_leave(incident, &nodes).await?;
         recover_node(incident, node).await?;
     }
     for _ in 0..FLAPS {
@@ -238,28 +235,36 @@ async fn flapping(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
         incident.poll_for(FLAP_DURATION).await?;
         incident.explain(&name).await?;
         recover_node(incident, node).await?;
+        incident.poll_for(FLAP_GAP).await?;
     }
-    let marked = incident.observed.marked.get(&name).map(|mark| mark.count);
+    let marks = incident.observed.marked_replicas.get(&name);
+    let marks = marks.map_or(0, |mark| mark.count);
     ensure!(
-        marked == Some(UNDAMPED_OUTAGES),
-        "the node was marked {} times, expected {UNDAMPED_OUTAGES}",
-        marked.unwrap_or_default()
+        marks == MARKED_OUTAGES,
+        "the replica on {name} was marked {marks} times, expected {MARKED_OUTAGES}"
+    );
+    ensure!(
+        !incident.observed.marked.contains_key(&name),
+        "a brief outage marked the Node {name}"
     );
     node.crash().await?;
     incident.record_fault(&format!("{name} goes down and stays down"), &nodes);
-    wait_until_marked(incident, &nodes).await?;
-    explain_first(incident, &nodes).await?;
+    wait_until_replicas_leave(incident, &nodes).await?;
     incident.read_metrics().await?;
+    explain_first(incident, &nodes).await?;
     Ok(Outcome {
         fault: format!(
             "{name} flapped {} times, then failed for good",
-            UNDAMPED_OUTAGES + FLAPS
+            MARKED_OUTAGES + FLAPS
         ),
-        suppressed:
-            "The third and fourth outages were not marked. After two marks within 30 minutes, \
-                   swimlet doubles a node's failure threshold, and again with each further mark. \
-                   This keeps pods from leaving and rejoining their Services on every flap."
-                .to_owned(),
+        suppressed: format!(
+            "The fifth and sixth outages marked nothing. After two marks within 30 minutes, \
+             swimlet doubles a node's failure threshold, and again with each further mark, up to \
+             eight times its length. This keeps replicas from leaving and rejoining their Services \
+             on every flap. The Node waits until a failure is {} s old, so no flap changed it. \
+             The demo does not wait for that.",
+            DEFAULT_NODE_MARK_DELAY.as_secs()
+        ),
         failed: nodes.into_iter().collect(),
         references: &[
             "kubectl swimlet explain NODE",
@@ -269,12 +274,16 @@ async fn flapping(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
     })
 }
 
-fn ensure_nothing_marked(incident: &Incident<'_>) -> anyhow::Result<()> {
-    let marked = &incident.observed.marked;
+/// Fails unless the replicas of exactly the `failed` nodes were marked, and no Node of another.
+fn check_marks(cluster: &DemoCluster, failed: &BTreeSet<String>) -> anyhow::Result<()> {
+    let replicas = snapshot::nodes_of_marked_replicas(&cluster.fake_api);
+    let nodes = snapshot::marked_nodes(&cluster.fake_api);
     ensure!(
-        marked.is_empty(),
-        "false positives: {}",
-        format_names(marked.keys())
+        replicas == *failed && nodes.is_subset(failed),
+        "nodes with marked replicas: {}; marked Nodes: {}; failed nodes: {}",
+        format_names(&replicas),
+        format_names(&nodes),
+        format_names(failed)
     );
     Ok(())
 }
@@ -288,24 +297,35 @@ async fn explain_first(incident: &Incident<'_>, nodes: &[String]) -> anyhow::Res
 }
 
 async fn recover_node(incident: &mut Incident<'_>, node: &DemoNode) -> anyhow::Result<()> {
-    node.recover().await?;
+    node.thaw().await?;
     let nodes = [node.name.to_string()];
     let text = format!("{} is back up", node.name);
     incident.step("returned", &text, json!({ "nodes": nodes }));
     wait_until_alive(incident, &nodes).await
 }
 
-async fn wait_until_marked(incident: &mut Incident<'_>, nodes: &[String]) -> anyhow::Result<()> {
-    let what = "the nodes are Unknown and their pods NotReady";
+async fn wait_until_replicas_leave(
+    incident: &mut Incident<'_>,
+    nodes: &[String],
+) -> anyhow::Result<()> {
     incident
-        .wait_until(what, MARK_TIMEOUT, |observed| {
+        .wait_until("the replicas are NotReady", MARK_TIMEOUT, |observed| {
+            !nodes.iter().any(|node| observed.has_ready_replica(node))
+        })
+        .await
+}
+
+async fn wait_until_marked(incident: &mut Incident<'_>, nodes: &[String]) -> anyhow::Result<()> {
+    let what = format!("the Nodes are Unknown, {DEFAULT_NODE_MARK_DELAY:?} after the failure");
+    incident
+        .wait_until(&what, MARK_TIMEOUT, |observed| {
             nodes.iter().all(|node| observed.is_marked_with_pods(node))
         })
         .await
 }
 
 async fn wait_until_serving(incident: &mut Incident<'_>, nodes: &[String]) -> anyhow::Result<()> {
-    let what = "the nodes and their pods are Ready";
+    let what = "the nodes and their replicas are Ready";
     incident
         .wait_until(what, RECOVERY_TIMEOUT, |observed| {
             nodes.iter().all(|node| observed.is_serving(node))

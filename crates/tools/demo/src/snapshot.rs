@@ -9,6 +9,8 @@ use kube::api::{Api, ListParams};
 use kube::{Client, ResourceExt};
 use swimlet_fake_api::{FakeApi, Verb};
 
+use crate::replicas;
+
 /// The readiness of Nodes and Pods at one moment.
 #[derive(Debug, Default)]
 pub(crate) struct Snapshot {
@@ -38,7 +40,7 @@ impl Snapshot {
             }
         }
         for pod in pods.context("cannot list Pods on the fake API server")? {
-            let is_replica = pod.name_any().starts_with("web-");
+            let is_replica = replicas::node_of(&pod.name_any()).is_some();
             if let (true, Some(node)) = (is_ready(&pod), pod.spec.and_then(|s| s.node_name)) {
                 snapshot.replicas.extend(is_replica.then(|| node.clone()));
                 snapshot.serving.insert(node);
@@ -95,9 +97,20 @@ pub(crate) async fn events(client: &Client) -> anyhow::Result<Vec<EventSummary>>
 
 /// Returns the Nodes that a client other than a kubelet has patched, according to the request log.
 pub(crate) fn marked_nodes(fake_api: &FakeApi) -> BTreeSet<String> {
+    patched(fake_api, "nodes")
+}
+
+/// Like [`marked_nodes`], for the nodes' replicas. A poll can miss a mark that is soon undone.
+pub(crate) fn nodes_of_marked_replicas(fake_api: &FakeApi) -> BTreeSet<String> {
+    let pods = patched(fake_api, "pods");
+    let nodes = pods.iter().filter_map(|pod| replicas::node_of(pod));
+    nodes.map(str::to_owned).collect()
+}
+
+fn patched(fake_api: &FakeApi, resource: &str) -> BTreeSet<String> {
     let patches = fake_api.requests().into_iter().filter(|request| {
         request.verb == Verb::Patch
-            && request.resource == "nodes"
+            && request.resource == resource
             && !request.user_agent.starts_with("kubelet/")
             && (200..300).contains(&request.code)
     });
