@@ -2,10 +2,11 @@
 //! of degraded members.
 //!
 //! Each cluster has its own process, and several run at once. swimlet has detected a failure when the
-//! Node is marked, and a library when half of its members consider the member dead.
+//! node's replica is marked, and a library when half of its members consider the member dead.
 
 mod cluster;
 mod rounds;
+mod seen;
 
 use std::cell::Cell;
 use std::cmp::Reverse;
@@ -23,20 +24,19 @@ use tokio::process::Command;
 use tokio::sync::{Barrier, Mutex, MutexGuard};
 use tokio::time::{sleep, timeout};
 
-use crate::figures::{Figure, Findings, Phase, Series, Unit, percentile};
+use crate::figures::{Figure, Findings, Phase, Series, Unit};
 use crate::limits::{Limits, within};
-use crate::machine::{Load, Ticks, Watch, cores};
+use crate::machine::{Ticks, Watch, cores};
 use crate::progress::Progress;
 use crate::suites::How;
 use crate::suites::reports::cargo;
-use cluster::{Anomaly, Cluster, Harm, Patience, Rest, Wronged};
+use cluster::{Anomaly, Cluster, Patience};
 use rounds::Entrant;
+use seen::{BYTES, CPU_OF_A_MEMBER, MEDIAN, Seen};
 
 /// The maximum number of members that are degraded at once. A small cluster degrades an eighth of its members.
 const SICK_MAX: usize = 16;
 
-/// The target for the recovery time after an anomaly on an idle machine, in seconds.
-const HEALED_AIM_S: f64 = 15.0;
 /// The time allowed for the gossip from startup to reach all members.
 const SETTLED: Duration = Duration::from_secs(15);
 /// The next cluster starts once this fraction of the CPUs has been free for [`SPARE_FOR`].
@@ -112,21 +112,6 @@ struct Round<'a> {
     dying: Mutex<()>,
     steps_done: Cell<u64>,
     progress: &'a Progress,
-}
-
-/// The raw measurements of one cluster, from which its figures are computed.
-struct Seen {
-    rest: Rest,
-    /// The effect of each anomaly.
-    harms: Vec<(String, Harm)>,
-    /// The detection time of each crash, in seconds; infinite if it was not detected.
-    deaths: Vec<f64>,
-    /// The number of planned crashes that were skipped.
-    left_out: usize,
-    /// The false positives in steady state, and during each crash of another member.
-    wronged: Vec<Wronged>,
-    /// The machine's load in steady state, during each anomaly, and during the crashes.
-    loads: Vec<Load>,
 }
 
 impl Effort {
@@ -454,81 +439,6 @@ fn side_by_side(members: usize, phases: &[Phase]) -> Option<Phase> {
     })
 }
 
-const CPU_OF_A_MEMBER: &str = "CPU time per member and second";
-const MEDIAN: &str = "detection time, median";
-const BYTES: &str = "bytes sent per member, IP and UDP headers included";
-
-impl Seen {
-    /// Returns the load of the first unreliable measurement, or of the first measurement if all are reliable.
-    fn load(&self) -> Load {
-        let mut loads = self.loads.iter().copied();
-        let distrusted = loads.find(|load| load.distrust().is_some());
-        distrusted
-            .or(self.loads.first().copied())
-            .unwrap_or_default()
-    }
-
-    fn figures(&self, peer: Peer) -> Vec<Figure> {
-        let unnoticed = self.deaths.iter().filter(|time| time.is_infinite());
-        let unnoticed = Figure::count("undetected crashes", unnoticed.count());
-        let mut figures = vec![
-            Figure::count("crashes excluded for CPU saturation", self.left_out),
-            Figure::new(MEDIAN, Unit::Seconds, percentile(&self.deaths, 50)),
-            Figure::new(
-                "detection time, maximum",
-                Unit::Seconds,
-                percentile(&self.deaths, 100),
-            ),
-            match peer {
-                Peer::Swimlet => unnoticed.must(0.0),
-                _ => unnoticed,
-            },
-            Figure::new(
-                "datagrams sent per member",
-                Unit::PerSecond,
-                self.rest.datagrams,
-            ),
-            Figure::new(BYTES, Unit::BytesPerSecond, self.rest.bytes),
-            Figure::new(CPU_OF_A_MEMBER, Unit::CpuMillis, self.rest.cpu_ms),
-        ];
-        let all = self.wronged.iter();
-        let all = all.fold(Wronged::default(), |sum, next| Wronged {
-            held_dead: sum.held_dead + next.held_dead,
-            written: sum.written + next.written,
-        });
-        figures.extend(wrongs("no fault", all, peer));
-        for (what, harm) in &self.harms {
-            figures.extend(wrongs(what, harm.wronged, peer));
-            if peer == Peer::Swimlet {
-                let name = format!("{what}: degraded Nodes marked");
-                figures.push(Figure::count(name, harm.sick_written));
-            }
-            let healed = format!("{what}: recovery time");
-            let healed = Figure::new(healed, Unit::Seconds, harm.healed_s);
-            figures.push(match peer {
-                Peer::Swimlet => healed.aim(HEALED_AIM_S),
-                _ => healed,
-            });
-        }
-        figures
-    }
-}
-
-/// Returns the false positives during `what`: healthy members considered dead, and healthy Nodes marked. Members do
-/// miss each other's probes on an overloaded machine, but no healthy Node may be marked even then.
-fn wrongs(what: &str, wronged: Wronged, peer: Peer) -> Vec<Figure> {
-    let held = format!("{what}: healthy members declared Down");
-    let held = Figure::count(held, wronged.held_dead);
-    let written = format!("{what}: healthy Nodes marked");
-    match peer {
-        Peer::Swimlet => vec![
-            held.aim(0.0),
-            Figure::count(written, wronged.written).must(0.0),
-        ],
-        _ => vec![held],
-    }
-}
-
 async fn measure(
     peer: Peer,
     command: Command,
@@ -564,12 +474,31 @@ async fn measure(
         rest,
         harms,
         deaths: Vec::new(),
+        unmarked_nodes: None,
         left_out: effort.deaths,
         wronged: vec![at_rest],
         loads,
     };
+    crash_members(&mut cluster, peer, members, effort, round, &mut seen).await?;
+    if peer == Peer::Swimlet {
+        seen.unmarked_nodes = Some(cluster.unmarked_nodes().await?);
+        seen.wronged.push(cluster.wronged());
+    }
+    cluster.stop().await?;
+    Ok(Some(seen))
+}
+
+/// Crashes members one after the other, and adds the results to `seen`.
+async fn crash_members(
+    cluster: &mut Cluster,
+    peer: Peer,
+    members: usize,
+    effort: &Effort,
+    round: &Round<'_>,
+    seen: &mut Seen,
+) -> anyhow::Result<()> {
     // foca's gossip is cheap, so it need not wait for its turn.
-    let turn = if is_large && peer != Peer::Foca {
+    let turn = if members >= ONE_AT_A_TIME_FROM && peer != Peer::Foca {
         if peer != Peer::Swimlet {
             cluster.wait(HEAD_START).await?;
         }
@@ -594,6 +523,5 @@ async fn measure(
         round.step();
     }
     seen.loads.extend(load);
-    cluster.stop().await?;
-    Ok(Some(seen))
+    Ok(())
 }

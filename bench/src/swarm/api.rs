@@ -30,7 +30,7 @@ use tokio::time::sleep;
 
 use super::{Kubelets, index_of, node_name};
 use crate::machine::now;
-use swimlet_demo::{AgentPods, NAMESPACE};
+use swimlet_demo::{AgentPods, NAMESPACE, create_replicas};
 use swimlet_member::Seed;
 
 /// Hollow kubelets renew their Leases rarely, so that most of this process's work is the mesh's.
@@ -49,7 +49,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Subject {
     Node,
-    /// The replica that each node runs with [`Server::Real`].
+    /// The replica that each node runs.
     Replica,
 }
 
@@ -131,6 +131,8 @@ impl Server {
                     ..Options::default()
                 };
                 let fake_api = FakeApi::start(options).await?;
+                let names = Vec::from_iter((0..nodes).map(node_name));
+                create_replicas(fake_api.client()?, &names).await?;
                 let config = fake_api.config("kubelets");
                 (Backend::Fake(Arc::new(fake_api)), config)
             }
@@ -159,11 +161,9 @@ impl ApiSide {
             Backend::Fake(_) => None,
             Backend::Real(kubelets) => Some(kubelets.clone()),
         };
-        if let Some(kubelets) = kubelets.clone() {
-            let pods = Api::namespaced(client.clone(), "default");
-            let read = move |pod| read_replica(pod, &kubelets);
-            tasks.spawn_on(watch(pods, Subject::Replica, read, sender.clone()), &beside);
-        }
+        let (pods, observers) = (Api::namespaced(client.clone(), "default"), kubelets.clone());
+        let read = move |pod| read_replica(pod, observers.as_deref());
+        tasks.spawn_on(watch(pods, Subject::Replica, read, sender.clone()), &beside);
         let read = move |node| read_node(node, kubelets.as_deref());
         let watching = watch(Api::all(client.clone()), Subject::Node, read, sender);
         tasks.spawn_on(watching, &beside);
@@ -384,10 +384,12 @@ fn read_node(node: Node, kubelets: Option<&Kubelets>) -> Option<(usize, String)>
     Some((index, ready.status))
 }
 
-fn read_replica(pod: Pod, kubelets: &Kubelets) -> Option<(usize, String)> {
+fn read_replica(pod: Pod, kubelets: Option<&Kubelets>) -> Option<(usize, String)> {
     let index = index_of(&pod.spec?.node_name?)?;
     let mut conditions = pod.status?.conditions?.into_iter();
     let ready = conditions.find(|condition| condition.type_ == "Ready")?;
-    kubelets.observe_replica(index, ready.status != "True");
+    if let Some(kubelets) = kubelets {
+        kubelets.observe_replica(index, ready.status != "True");
+    }
     Some((index, ready.status))
 }

@@ -58,7 +58,14 @@ pub enum News {
         /// The index of the member that is considered alive again.
         about: usize,
     },
-    /// The aggregator marked a node unreachable in the API server. Only swimlet reports this.
+    /// The aggregator marked a node's replica NotReady in the API server. Only swimlet reports this.
+    ReplicaMarked {
+        /// When the replica was marked, in milliseconds since the program started.
+        ms: u64,
+        /// The index of its node.
+        about: usize,
+    },
+    /// The aggregator marked a Node unreachable in the API server. Only swimlet reports this.
     Written {
         /// When the node was marked, in milliseconds since the program started.
         ms: u64,
@@ -142,6 +149,7 @@ impl fmt::Display for News {
             Self::Sent { datagrams, bytes } => write!(f, "sent {datagrams} {bytes}"),
             Self::Down { ms, by, about } => write!(f, "down {ms} {by} {about}"),
             Self::Up { ms, by, about } => write!(f, "up {ms} {by} {about}"),
+            Self::ReplicaMarked { ms, about } => write!(f, "replica {ms} {about}"),
             Self::Written { ms, about } => write!(f, "written {ms} {about}"),
         }
     }
@@ -175,6 +183,10 @@ impl FromStr for News {
             "up" => Self::Up {
                 ms: number()?,
                 by: member(number()?),
+                about: member(number()?),
+            },
+            "replica" => Self::ReplicaMarked {
+                ms: number()?,
                 about: member(number()?),
             },
             "written" => Self::Written {

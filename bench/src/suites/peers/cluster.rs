@@ -36,14 +36,28 @@ pub(super) struct Cluster {
     sick: BTreeSet<usize>,
     /// Healthy members that another healthy member considered dead, since this set was last read.
     held_dead: BTreeSet<usize>,
-    /// Healthy members whose Nodes were marked unreachable, since this set was last read.
-    written: BTreeSet<usize>,
-    /// Degraded members, which are alive too, whose Nodes were marked unreachable.
-    sick_written: BTreeSet<usize>,
+    /// The marks of healthy members, since they were last read.
+    healthy_marked: Marked,
+    /// The marks of degraded members, which are alive too, and of crashed ones.
+    sick_marked: Marked,
     /// The (observer, peer) pairs in which the observer considers the peer dead.
     held: BTreeSet<(usize, usize)>,
     /// When `held` last changed, by the cluster's clock.
     changed_ms: u64,
+}
+
+/// The members that each of swimlet's two steps has marked. The libraries mark none.
+#[derive(Default)]
+struct Marked {
+    replicas: BTreeSet<usize>,
+    nodes: BTreeSet<usize>,
+}
+
+/// The number of members that each of swimlet's two steps has marked.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Marks {
+    pub(super) replicas: usize,
+    pub(super) nodes: usize,
 }
 
 /// A member's steady-state cost per second.
@@ -81,18 +95,29 @@ pub(super) struct Patience {
 pub(super) struct Wronged {
     /// Healthy members that another healthy member considered dead.
     pub(super) held_dead: usize,
-    /// Healthy members whose Nodes were marked unreachable, which moves workloads away. Only swimlet marks Nodes.
-    pub(super) written: usize,
+    /// The marks of healthy members.
+    pub(super) marked: Marks,
 }
 
 /// The effect of an anomaly on the cluster.
 #[derive(Debug)]
 pub(super) struct Harm {
     pub(super) wronged: Wronged,
-    /// Degraded members whose Nodes were marked unreachable. Only swimlet marks Nodes.
-    pub(super) sick_written: usize,
+    /// The marks of degraded members.
+    pub(super) sick_marked: Marks,
     /// The time from the end of the fault until no live member was considered dead; `None` on a timeout.
     pub(super) healed_s: Option<f64>,
+}
+
+impl Marked {
+    /// Counts the members, and forgets them.
+    fn take(&mut self) -> Marks {
+        let Self { replicas, nodes } = std::mem::take(self);
+        Marks {
+            replicas: replicas.len(),
+            nodes: nodes.len(),
+        }
+    }
 }
 
 impl Cluster {
@@ -116,8 +141,8 @@ impl Cluster {
             members,
             sick: BTreeSet::new(),
             held_dead: BTreeSet::new(),
-            written: BTreeSet::new(),
-            sick_written: BTreeSet::new(),
+            healthy_marked: Marked::default(),
+            sick_marked: Marked::default(),
             held: BTreeSet::new(),
             changed_ms: 0,
         };
@@ -151,15 +176,24 @@ impl Cluster {
                 self.held.remove(&(by, about));
                 self.changed_ms = ms;
             }
-            News::Written { about, .. } if self.sick.contains(&about) => {
-                self.sick_written.insert(about);
+            News::ReplicaMarked { about, .. } => {
+                self.marked_like(about).replicas.insert(about);
             }
             News::Written { about, .. } => {
-                self.written.insert(about);
+                self.marked_like(about).nodes.insert(about);
             }
             _ => {}
         }
         Ok(Some(news))
+    }
+
+    /// Returns the marks of the members that are as healthy as this one.
+    fn marked_like(&mut self, member: usize) -> &mut Marked {
+        if self.sick.contains(&member) {
+            &mut self.sick_marked
+        } else {
+            &mut self.healthy_marked
+        }
     }
 
     /// Reads events until `find` returns a value. Returns `None` if `time` passes first.
@@ -199,7 +233,7 @@ impl Cluster {
     pub(super) fn wronged(&mut self) -> Wronged {
         Wronged {
             held_dead: std::mem::take(&mut self.held_dead).len(),
-            written: std::mem::take(&mut self.written).len(),
+            marked: self.healthy_marked.take(),
         }
     }
 
@@ -249,6 +283,7 @@ impl Cluster {
     }
 
     /// Crashes a member, and returns the detection time in seconds: infinite if the crash was never detected.
+    /// With `by_writing`, that is the time until its replica is marked.
     pub(super) async fn kill(&mut self, victim: usize, by_writing: bool) -> anyhow::Result<f64> {
         let at = self.order([Order::Kill(victim)]).await?;
         self.sick.insert(victim);
@@ -263,7 +298,7 @@ impl Cluster {
         while let Some(news) = self.next(deadline).await? {
             let seconds = |ms: u64| ms.saturating_sub(at) as f64 / 1_000.0;
             match news {
-                News::Written { ms, about } if by_writing && about == victim => {
+                News::ReplicaMarked { ms, about } if by_writing && about == victim => {
                     return Ok(seconds(ms));
                 }
                 News::Down { ms, by, about }
@@ -286,6 +321,17 @@ impl Cluster {
         Ok(percentile(&times, 50).unwrap_or(f64::INFINITY))
     }
 
+    /// Waits until the crashed members' Nodes are marked, and returns how many never were.
+    pub(super) async fn unmarked_nodes(&mut self) -> anyhow::Result<usize> {
+        let deadline = Instant::now() + MARKED_WITHIN;
+        loop {
+            let unmarked = self.sick.difference(&self.sick_marked.nodes).count();
+            if unmarked == 0 || self.next(deadline).await?.is_none() {
+                return Ok(unmarked);
+            }
+        }
+    }
+
     /// Injects the anomaly into the highest-numbered members, and then waits for the cluster to recover.
     pub(super) async fn suffer(
         &mut self,
@@ -295,7 +341,6 @@ impl Cluster {
         let sick = self.members - anomaly.sick..self.members;
         self.sick = sick.clone().collect();
         self.wronged();
-        self.sick_written.clear();
         let mut healed_ms = 0;
         for _ in 0..anomaly.times {
             self.order(sick.clone().map(anomaly.begin)).await?;
@@ -315,7 +360,7 @@ impl Cluster {
         self.sick.clear();
         Ok(Harm {
             wronged: self.wronged(),
-            sick_written: self.sick_written.len(),
+            sick_marked: self.sick_marked.take(),
             healed_s: self.held.is_empty().then_some(healed_s),
         })
     }
