@@ -70,26 +70,24 @@ fn detection(
     let threads = swimlet_sim::threads(nodes);
     // In a large cluster, one seed takes foca longer than all seeds take swimlet.
     let seeds_of_foca = if threads == 1 { &seeds[..1] } else { &seeds };
-    let (mut figures, mut series) = (Vec::new(), Vec::new());
-    for profile in [Profile::Default, Profile::Fast] {
-        let who = format!("swimlet, {}", format!("{profile:?}").to_lowercase());
-        let what = format!("{name} ({who})");
-        let worlds = in_steps(&what, &seeds, threads, progress, |seed, step| {
-            swimlet_sim::detection(nodes, profile, crashes, seed, step)
-        })?;
-        let [p50, p99] = times(&who, "crash to mark", &Times::of_all(&worlds));
-        figures.extend(match detection_max_ms(nodes, profile) {
-            Some(max) => [p50.aim(max[0] as f64), p99.aim(max[1] as f64)],
-            None => [p50, p99],
-        });
-        let sum = |count: fn(&Detection) -> usize| worlds.iter().map(count).sum::<usize>();
-        let never = sum(|world| world.never);
-        figures.push(Figure::count(format!("{who}: never marked"), never).must(0.0));
-        let living = sum(|world| usize::try_from(world.false_writes).unwrap_or(usize::MAX));
-        figures.push(Figure::count(format!("{who}: false marks"), living).must(0.0));
-        let micros = worlds.iter().flat_map(|world| &world.micros);
-        series.push(distribution(&who, micros, never));
-    }
+    // The profile `fast` marks replicas at the same time.
+    let (who, profile) = ("swimlet", Profile::Default);
+    let what = format!("{name} ({who})");
+    let worlds = in_steps(&what, &seeds, threads, progress, |seed, step| {
+        swimlet_sim::detection(nodes, profile, crashes, seed, step)
+    })?;
+    let [p50, p99] = times(who, "crash to the replicas' mark", &Times::of_all(&worlds));
+    let mut figures = match detection_max_ms(nodes, profile) {
+        Some(max) => vec![p50.aim(max[0] as f64), p99.aim(max[1] as f64)],
+        None => vec![p50, p99],
+    };
+    let sum = |count: fn(&Detection) -> usize| worlds.iter().map(count).sum::<usize>();
+    let never = sum(|world| world.never);
+    figures.push(Figure::count(format!("{who}: never marked"), never).must(0.0));
+    let living = sum(|world| usize::try_from(world.false_writes).unwrap_or(usize::MAX));
+    figures.push(Figure::count(format!("{who}: false marks"), living).must(0.0));
+    let micros = worlds.iter().flat_map(|world| &world.micros);
+    let mut series = vec![distribution(who, micros, never)];
     let size = NonZeroU32::new(nodes).context("at least one node is required")?;
     let who = "plain foca";
     let what = format!("{name} ({who})");
