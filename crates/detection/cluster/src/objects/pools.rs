@@ -174,10 +174,10 @@ mod tests {
         keys.split(' ').map(label).collect()
     }
 
-    fn defaults(profile: Profile, delay_s: u64) -> PolicyDefaults {
+    fn defaults(profile: Profile) -> PolicyDefaults {
         PolicyDefaults {
             profile,
-            node_mark_delay: Duration::from_secs(delay_s),
+            node_mark_delay: swimlet_judge::DEFAULT_NODE_MARK_DELAY,
         }
     }
 
@@ -195,7 +195,7 @@ mod tests {
         let nodes = nodes.map(|(keys, is_marked)| (labels(keys), is_marked));
         let summaries = summarize(&policies, nodes.into_iter());
         (
-            Pools::new(&policies, defaults(Profile::Cautious, 0)),
+            Pools::new(&policies, defaults(Profile::Cautious)),
             summaries,
         )
     }
@@ -242,7 +242,7 @@ mod tests {
             policy("long", "long", delayed(60)),
             policy("unset", "unset", json!({ "mode": "Enforce" })),
         ];
-        let pools = Pools::new(&policies, defaults(Profile::Default, 40));
+        let pools = Pools::new(&policies, defaults(Profile::Default));
         let delay = |keys| pools.resolve(&labels(keys)).unwrap().node_mark_delay;
         let delays = ["none", "unset", "none unset", "none long unset"].map(delay);
         assert_eq!(delays, [0, 40, 40, 60].map(Duration::from_secs));
@@ -255,7 +255,7 @@ mod tests {
         let mut new = policy("a", "a", json!({ "mode": "Enforce", "fencing": {} }));
         new.metadata.generation = Some(2);
         new.status = Some(crd::NodeLivenessPolicyStatus::default());
-        let settings = |policy| Pools::new(&[policy], defaults(Profile::Default, 0));
+        let settings = |policy| Pools::new(&[policy], defaults(Profile::Default));
         assert_eq!(settings(old), settings(new));
     }
 }

@@ -1,10 +1,12 @@
 //! Pods of a Node whose mark is delayed, so that no Unknown guards their writes.
 
+use std::time::Duration;
+
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams};
 use serde_json::json;
-use swimlet_cluster::{Clients, Mode, PodSelectors};
+use swimlet_cluster::{Clients, KubeClientConfig, Mode, PodSelectors};
 use swimlet_fake_api::Verb;
 use swimlet_fixtures::kube_client::{RELAXED, Running, config, decision, until};
 use swimlet_judge::{Decision, LeaseRead, PodOrder, WaitingPods, WriteOutcome};
@@ -52,10 +54,9 @@ pub(crate) async fn pods_are_marked_before_the_node(server: Server) {
     assert_eq!(ready_status(&setup.client, "Node", "a").await, "Unknown");
 }
 
-async fn with_shipped_selectors(server: Server, pods: &[&str]) -> Setup {
+async fn with_shipped_selectors(server: Server, config: KubeClientConfig, pods: &[&str]) -> Setup {
     dead_node(&server, "a", pods).await;
     let clients = Clients::from_config(server.config()).unwrap();
-    let config = config("agg-0", Mode::Enforce);
     let mut kube = Running::with_selectors(clients, config, RELAXED, PodSelectors::shipped());
     let seen = kube.node("a").await;
     kube.leads().await;
@@ -84,7 +85,12 @@ async fn set_role_and_annotation(
 }
 
 pub(crate) async fn the_watch_follows_the_pods_that_delay_their_node(server: Server) {
-    let setup = with_shipped_selectors(server, &["pg"]).await;
+    // No pod lengthens the default delay, so it needs no watch.
+    let config = KubeClientConfig {
+        node_mark_delay: Duration::ZERO,
+        ..config("agg-0", Mode::Enforce)
+    };
+    let setup = with_shipped_selectors(server, config, &["pg"]).await;
     let on_a = WaitingPods::Known([(setup.seen.node.name.clone(), "default/pg".into())].into());
     for (role, waits, expected) in [
         (Some("instance"), None, &on_a),
@@ -101,7 +107,8 @@ pub(crate) async fn the_watch_follows_the_pods_that_delay_their_node(server: Ser
 }
 
 pub(crate) async fn annotated_and_selected_pods_wait_for_the_node(server: Server) {
-    let mut setup = with_shipped_selectors(server, &["db", "pg", "web"]).await;
+    let config = config("agg-0", Mode::Enforce);
+    let mut setup = with_shipped_selectors(server, config, &["db", "pg", "web"]).await;
     set_role_and_annotation(&setup, "db", None, Some("true")).await;
     set_role_and_annotation(&setup, "pg", Some("instance"), None).await;
     set_role_and_annotation(&setup, "web", Some("instance"), Some("false")).await;
@@ -177,7 +184,8 @@ pub(crate) async fn pods_are_watched_only_while_some_delay_is_under_40_s(server:
     server.install_crds();
     let client = server.client().unwrap();
     let clients = Clients::from_config(server.config()).unwrap();
-    let mut kube = Running::with_default_delay(clients, PodSelectors::shipped());
+    let config = config("agg-0", Mode::Enforce);
+    let mut kube = Running::with_selectors(clients, config, RELAXED, PodSelectors::shipped());
     dead_node(&server, "a", &["pg"]).await;
     kube.node("a").await;
     kube.leads().await;

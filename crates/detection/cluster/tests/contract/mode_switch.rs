@@ -72,7 +72,7 @@ pub(crate) async fn observe_stops_a_mark_in_flight_and_enforce_resumes(server: S
             policy.profile,
             policy.node_mark_delay.as_secs()
         ),
-        (Mode::Observe, Profile::Cautious, 40)
+        (Mode::Observe, Profile::Cautious, 60)
     );
 
     set_mode(&server, "enforce").await;
