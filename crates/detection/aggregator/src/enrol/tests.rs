@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use k8s_openapi::api::authentication::v1::TokenRequest;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret, ServiceAccount};
+use k8s_openapi::api::events::v1::Event;
 use kube::Client;
-use kube::api::{Api, Patch, PatchParams, PostParams};
+use kube::api::{Api, ListParams, Patch, PatchParams, PostParams};
 use serde_json::json;
 use swimlet_cluster::{
     CA_CERTIFICATES, Clients, ElectionConfig, KeptCa, KubeClientConfig, Mode, ROTATE_ANNOTATION,
@@ -164,10 +165,7 @@ impl Cluster {
             host: Some(format!("node-{index}").parse().unwrap()),
             restores_pods: true,
             monitors_pod_network: false,
-            kube: KubeClientConfig {
-                node_mark_delay: Duration::ZERO,
-                ..KubeClientConfig::new(cluster, Mode::Enforce, election, index.into())
-            },
+            kube: KubeClientConfig::new(cluster, Mode::Enforce, election, index.into()),
             clients: Clients::from_config(self.fake_api.config(USER_AGENT)).unwrap(),
             subscriber: self.subscriber.clone(),
         };
@@ -427,15 +425,19 @@ impl Cluster {
         failed_members.collect()
     }
 
-    fn node_patches(&self) -> usize {
-        let requests = self.fake_api.requests().into_iter();
-        requests
-            .filter(|request| {
-                request.verb == Verb::Patch
-                    && request.resource == "nodes"
-                    && request.user_agent.contains(USER_AGENT)
-            })
-            .count()
+    /// Asserts that neither step of a mark was taken. Without replicas, only its Event shows the first.
+    async fn assert_nothing_marked(&self) {
+        let mut patches = self.fake_api.requests();
+        patches.retain(|request| {
+            request.verb == Verb::Patch
+                && request.resource == "nodes"
+                && !request.user_agent.starts_with("kubelet/")
+        });
+        assert!(patches.is_empty(), "{patches:#?}");
+        let events = Api::<Event>::all(self.admin.clone());
+        let mut events = events.list(&ListParams::default()).await.unwrap().items;
+        events.retain(|event| event.reason.as_deref() == Some("NodeMarkDelayed"));
+        assert!(events.is_empty(), "{events:#?}");
     }
 }
 
@@ -483,7 +485,7 @@ async fn ca_rotation_does_not_disrupt_fifty_members() {
     cluster.assert_trusted_by(&[&new]);
     wait_until("all are alive", async || cluster.is_converged().await).await;
     assert_eq!(cluster.failed_members(None), BTreeSet::new());
-    assert_eq!(cluster.node_patches(), 0);
+    cluster.assert_nothing_marked().await;
     // The mesh occasionally opens a link to a distant member. Reconnecting all links would open
     // about 500.
     let opened = cluster.links_opened() - links;
@@ -513,7 +515,7 @@ async fn long_and_duplicate_node_names_cause_no_false_positives() {
     })
     .await;
     assert_eq!(cluster.failed_members(Some(&twin)), BTreeSet::new());
-    assert_eq!(cluster.node_patches(), 0);
+    cluster.assert_nothing_marked().await;
 
     cluster.tasks.stop.cancel();
 }

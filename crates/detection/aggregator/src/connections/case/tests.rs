@@ -1,17 +1,13 @@
 use serde_json::json;
-use swimlet_judge::{NodeRef, ReadyCondition, ReadyStatus};
+use swimlet_judge::{DEFAULT_NODE_MARK_DELAY, NodeRef, ReadyCondition, ReadyStatus};
 
 use super::*;
 use crate::connections::peers::tests::pod;
 
 const ENFORCED: Controls = Controls {
-    node_mark_delay: Duration::ZERO,
+    node_mark_delay: DEFAULT_NODE_MARK_DELAY,
     is_paused: false,
     is_enforced: true,
-};
-const DELAYED: Controls = Controls {
-    node_mark_delay: Duration::from_secs(60),
-    ..ENFORCED
 };
 const EVERYTHING: &str = "[10.244.1.2, 10.244.1.3] [10.0.0.1] [6443, 443, 5432]";
 const API_SERVER: &str = "[] [10.0.0.1] [6443]";
@@ -87,29 +83,35 @@ fn targets(case: &Case, controls: Controls, second: u64) -> String {
 
 #[test]
 fn only_the_api_server_is_left_before_the_node_mark_delay_has_ended() {
+    let with_delay = |seconds| Controls {
+        node_mark_delay: Duration::from_secs(seconds),
+        ..ENFORCED
+    };
     let mut case = case(Some(6443));
-    assert_eq!(targets(&case, DELAYED, 5), API_SERVER);
+    assert_eq!(targets(&case, ENFORCED, 5), API_SERVER);
+    // Kubernetes marks the Node before a long delay has ended.
+    let long = with_delay(60);
     mark_node(&mut case);
-    assert_eq!(targets(&case, DELAYED, 59), API_SERVER);
-    assert_eq!(targets(&case, DELAYED, 60), EVERYTHING);
-    assert_eq!(targets(&case, ENFORCED, 5), EVERYTHING);
-    let id = |second| order(&case, DELAYED, second).unwrap().failure.id;
+    assert_eq!(targets(&case, long, 59), API_SERVER);
+    assert_eq!(targets(&case, long, 60), EVERYTHING);
+    assert_eq!(targets(&case, with_delay(0), 5), EVERYTHING);
+    let id = |second| order(&case, long, second).unwrap().failure.id;
     assert_ne!(id(59), id(60));
 }
 
 #[test]
 fn only_marked_replicas_lose_their_connections_before_the_node_is_marked() {
     let mut case = case(Some(6443));
-    let early = order_with(&case, DELAYED, &["web", "ingress"], 5).unwrap();
+    let early = order_with(&case, ENFORCED, &["web", "ingress"], 5).unwrap();
     assert_eq!(format!("{:?}", early.failure.addresses), "[10.244.1.2]");
     assert_eq!(*early.host_ports, [6443, 443]);
-    let id = |case: &Case, replicas| order_with(case, DELAYED, replicas, 9).unwrap().failure.id;
+    let id = |case: &Case, replicas| order_with(case, ENFORCED, replicas, 9).unwrap().failure.id;
     assert_eq!(id(&case, &["web", "ingress"]), early.failure.id);
     assert_ne!(id(&case, &["web"]), early.failure.id);
     // swimlet marks a Node before its delay has ended if it has announced its shutdown.
     mark_node(&mut case);
     case.suspect.unknown.as_mut().unwrap().ours = true;
-    assert_eq!(targets(&case, DELAYED, 9), EVERYTHING);
+    assert_eq!(targets(&case, ENFORCED, 9), EVERYTHING);
 }
 
 #[test]
@@ -117,12 +119,12 @@ fn proof_that_the_machine_is_off_ends_the_delay() {
     let mut case = case(Some(6443));
     mark_node(&mut case);
     case.suspect.is_proven_off = true;
-    assert_eq!(targets(&case, DELAYED, 5), EVERYTHING);
+    assert_eq!(targets(&case, ENFORCED, 5), EVERYTHING);
 }
 
 #[test]
 fn a_worker_without_replicas_causes_no_order_during_its_delay() {
-    assert_eq!(targets(&case(None), DELAYED, 5), "");
+    assert_eq!(targets(&case(None), ENFORCED, 5), "");
 }
 
 #[test]
@@ -135,7 +137,7 @@ fn each_condition_alone_keeps_the_connections_to_an_api_server() {
         |_, controls| controls.is_paused = true,
     ];
     for (index, change) in changes.into_iter().enumerate() {
-        let (mut case, mut controls) = (case(Some(6443)), DELAYED);
+        let (mut case, mut controls) = (case(Some(6443)), ENFORCED);
         change(&mut case.suspect, &mut controls);
         assert_eq!(targets(&case, controls, 5), "", "change {index}");
     }
