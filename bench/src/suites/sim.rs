@@ -7,9 +7,9 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::Args;
 use swimlet_sim::{
-    CellCounts, Detection, FALSE_DOWNS_AT_HEALTHY_MAX_PPM, FALSE_DOWNS_MAX_PPM, LARGEST, Profile,
-    STEPS, Times, TopologyError, detection_max_ms, detection_sizes, foca_detection, grid_cell,
-    grid_cells, grid_totals, in_parallel, measure_steady,
+    CellCounts, Detection, FALSE_DOWNS_AT_HEALTHY_MAX_PPM, FALSE_DOWNS_MAX_PPM, LARGEST, STEPS,
+    Times, TopologyError, detection_max_ms, detection_sizes, foca_detection, grid_cell, grid_cells,
+    grid_totals, in_parallel, measure_steady,
 };
 
 use crate::figures::{Figure, Findings, Phase, Series, Unit};
@@ -70,14 +70,13 @@ fn detection(
     let threads = swimlet_sim::threads(nodes);
     // In a large cluster, one seed takes foca longer than all seeds take swimlet.
     let seeds_of_foca = if threads == 1 { &seeds[..1] } else { &seeds };
-    // The profile `fast` marks replicas at the same time.
-    let (who, profile) = ("swimlet", Profile::Default);
+    let who = "swimlet";
     let what = format!("{name} ({who})");
     let worlds = in_steps(&what, &seeds, threads, progress, |seed, step| {
-        swimlet_sim::detection(nodes, profile, crashes, seed, step)
+        swimlet_sim::detection(nodes, crashes, seed, step)
     })?;
     let [p50, p99] = times(who, "crash to the replicas' mark", &Times::of_all(&worlds));
-    let mut figures = match detection_max_ms(nodes, profile) {
+    let mut figures = match detection_max_ms(nodes) {
         Some(max) => vec![p50.aim(max[0] as f64), p99.aim(max[1] as f64)],
         None => vec![p50, p99],
     };

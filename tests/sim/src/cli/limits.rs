@@ -3,7 +3,7 @@
 use swimlet_report::Limit;
 use swimlet_sim::{
     Detection, FALSE_DOWNS_AT_HEALTHY_MAX_PPM, FALSE_DOWNS_MAX_PPM, GridTotals, Joined, Load,
-    Profile, Rolled, STEADY_BYTES_PER_S_MAX, Steady, Times, Weathered, ZoneLost, detection_max_ms,
+    Rolled, STEADY_BYTES_PER_S_MAX, Steady, Times, Weathered, ZoneLost, detection_max_ms,
 };
 
 /// The largest allowed difference between the median detection times of different cluster sizes.
@@ -11,16 +11,16 @@ const MEDIAN_SPREAD_MAX_MS: u64 = 1_000;
 /// The longest allowed queue of membership updates or failure reports in steady state.
 const STEADY_QUEUE_MAX: u64 = 8;
 
-/// The limits on crash detection for one cluster size and profile.
-pub(super) fn detection(nodes: u32, profile: Profile, runs: &[Detection]) -> Vec<Limit> {
-    let what = |metric: &str| format!("{nodes} nodes, {profile:?}: {metric}");
+/// The limits on crash detection for one cluster size.
+pub(super) fn detection(nodes: u32, runs: &[Detection]) -> Vec<Limit> {
+    let what = |metric: &str| format!("{nodes} nodes: {metric}");
     let never: u64 = runs.iter().map(|run| run.never as u64).sum();
     let false_writes: u64 = runs.iter().map(|run| run.false_writes).sum();
     let mut limits = vec![
         Limit::at_most(what("crashes never marked"), 0, never),
         Limit::at_most(what("false positives"), 0, false_writes),
     ];
-    if let Some([p50, p99]) = detection_max_ms(nodes, profile) {
+    if let Some([p50, p99]) = detection_max_ms(nodes) {
         let times = Times::of_all(runs);
         limits.push(Limit::at_most(what("median in ms"), p50, times.p50_ms));
         limits.push(Limit::at_most(what("p99 in ms"), p99, times.p99_ms));
@@ -29,10 +29,10 @@ pub(super) fn detection(nodes: u32, profile: Profile, runs: &[Detection]) -> Vec
 }
 
 /// The limit on how much the median detection time depends on the cluster size.
-pub(super) fn medians(profile: Profile, medians_ms: &[u64]) -> Limit {
+pub(super) fn medians(medians_ms: &[u64]) -> Limit {
     let shortest = medians_ms.iter().min().copied().unwrap_or_default();
     let longest = medians_ms.iter().max().copied().unwrap_or_default();
-    let what = format!("{profile:?}: spread of the medians across cluster sizes, in ms");
+    let what = "spread of the medians across cluster sizes, in ms".to_owned();
     Limit::at_most(what, MEDIAN_SPREAD_MAX_MS, longest - shortest)
 }
 

@@ -8,9 +8,9 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use swimlet_report::{Limit, Run, cargo_command};
 use swimlet_sim::{
-    CellCounts, Detection, FocaDetection, LARGEST, Profile, Times, TopologyError, Weathers,
-    detection_sizes, foca_detection, grid_cell, grid_cells, grid_totals, in_parallel, measure_join,
-    measure_rollout, measure_steady, measure_weather, measure_zone_loss, threads,
+    CellCounts, Detection, FocaDetection, LARGEST, Times, TopologyError, Weathers, detection_sizes,
+    foca_detection, grid_cell, grid_cells, grid_totals, in_parallel, measure_join, measure_rollout,
+    measure_steady, measure_weather, measure_zone_loss, threads,
 };
 
 use super::args::Benchmark;
@@ -65,20 +65,18 @@ fn each<J: Copy + Sync, R: Send>(
 fn detection(args: &args::Measure) -> Measured {
     let sizes = detection_sizes(args.quick);
     let (mut results, mut limits) = (Vec::new(), Vec::new());
-    for profile in [Profile::Default, Profile::Fast] {
-        let mut medians = Vec::new();
-        for &(nodes, crashes, seeds) in sizes {
-            let seeds: Vec<u64> = (args.seed..args.seed + seeds).collect();
-            let what = format!("{nodes} nodes, {profile:?}");
-            let worlds = each(&what, &seeds, threads(nodes), |seed| {
-                swimlet_sim::detection(nodes, profile, crashes, seed, || {})
-            })?;
-            medians.push(Times::of_all(&worlds).p50_ms);
-            limits.extend(limits::detection(nodes, profile, &worlds));
-            results.push(swimlet_report_entry(nodes, profile, &worlds));
-        }
-        limits.push(limits::medians(profile, &medians));
+    let mut medians = Vec::new();
+    for &(nodes, crashes, seeds) in sizes {
+        let seeds: Vec<u64> = (args.seed..args.seed + seeds).collect();
+        let what = format!("{nodes} nodes, swimlet");
+        let worlds = each(&what, &seeds, threads(nodes), |seed| {
+            swimlet_sim::detection(nodes, crashes, seed, || {})
+        })?;
+        medians.push(Times::of_all(&worlds).p50_ms);
+        limits.extend(limits::detection(nodes, &worlds));
+        results.push(swimlet_report_entry(nodes, &worlds));
     }
+    limits.push(limits::medians(&medians));
     for &(nodes, crashes, seeds) in sizes {
         let seeds: Vec<u64> = (args.seed..args.seed + seeds).collect();
         let size = NonZeroU32::new(nodes).unwrap_or(NonZeroU32::MIN);
@@ -93,28 +91,24 @@ fn detection(args: &args::Measure) -> Measured {
 
 fn detection_large(args: &args::Measure) -> Measured {
     let (nodes, crashes, _) = if args.quick { (1_000, 3, 1) } else { LARGEST };
-    let profile = Profile::Default;
     let (mut results, mut limits, mut medians) = (Vec::new(), Vec::new(), Vec::new());
     // The small cluster is the reference for the spread of the medians.
     for nodes in [100, nodes] {
-        let worlds = [
-            swimlet_sim::detection(nodes, profile, crashes, args.seed, || {})
-                .map_err(input_error)?,
-        ];
+        let worlds =
+            [swimlet_sim::detection(nodes, crashes, args.seed, || {}).map_err(input_error)?];
         medians.push(Times::of_all(&worlds).p50_ms);
-        limits.extend(limits::detection(nodes, profile, &worlds));
-        results.push(swimlet_report_entry(nodes, profile, &worlds));
+        limits.extend(limits::detection(nodes, &worlds));
+        results.push(swimlet_report_entry(nodes, &worlds));
     }
-    limits.push(limits::medians(profile, &medians));
+    limits.push(limits::medians(&medians));
     limits.push(limits::memory(12_000));
     Ok((json!({ "loss": "1%", "by_size": results }), limits))
 }
 
-fn swimlet_report_entry(nodes: u32, profile: Profile, worlds: &[Detection]) -> Value {
+fn swimlet_report_entry(nodes: u32, worlds: &[Detection]) -> Value {
     json!({
         "what": "crash to write",
         "nodes": nodes,
-        "profile": profile,
         "seeds": worlds.len(),
         "crashes": worlds.iter().map(|world| world.crashes).sum::<usize>(),
         "never_written": worlds.iter().map(|world| world.never).sum::<usize>(),

@@ -13,7 +13,7 @@ use super::{Measured, Times, draw, is_false_positive};
 use crate::baseline::Baseline;
 use crate::record::{NodeId, What};
 use crate::world::World;
-use swimlet_scenario::{Fault, Network, Ppm, Profile, Return, Span, Target, Topology};
+use swimlet_scenario::{Fault, Network, Ppm, Return, Span, Target, Topology};
 
 /// The maximum number of progress steps in a detection benchmark.
 pub const STEPS: u32 = 100;
@@ -36,8 +36,6 @@ const SMALL_MAX: u32 = 500;
 pub struct Detection {
     /// The number of nodes.
     pub nodes: u32,
-    /// The judges' profile.
-    pub profile: Profile,
     /// The world's seed.
     pub seed: u64,
     /// The number of node crashes.
@@ -91,16 +89,9 @@ fn crash_times(nodes: u32, crashes: u32, seed: u64) -> Vec<Duration> {
 ///
 /// # Errors
 /// If the topology is invalid.
-pub fn detection(
-    nodes: u32,
-    profile: Profile,
-    crashes: u32,
-    seed: u64,
-    step: impl Fn(),
-) -> Measured<Detection> {
+pub fn detection(nodes: u32, crashes: u32, seed: u64, step: impl Fn()) -> Measured<Detection> {
     let topology = Topology {
         nodes,
-        profile,
         ..Topology::default()
     };
     let network = Network {
@@ -142,7 +133,6 @@ pub fn detection(
     }
     Ok(Detection {
         nodes,
-        profile,
         seed,
         crashes: count,
         never: count - micros.len(),

@@ -1,7 +1,5 @@
 //! The sizes and limits that `swimlet-sim measure` and `swimlet-bench sim` share.
 
-use crate::Profile;
-
 /// The allowed false Down events, in millionths of foca's. Lifeguard achieves this ratio (arXiv
 /// 1707.00788 §V).
 pub const FALSE_DOWNS_MAX_PPM: u64 = 15_000;
@@ -22,10 +20,10 @@ pub const fn detection_sizes(quick: bool) -> &'static [(u32, u32, u64)] {
 
 /// Returns the limits on the median and the p99 of the time from a crash to its mark, if there are any.
 #[must_use]
-pub const fn detection_max_ms(nodes: u32, profile: Profile) -> Option<[u64; 2]> {
-    match (nodes, profile) {
+pub const fn detection_max_ms(nodes: u32) -> Option<[u64; 2]> {
+    match nodes {
         // That includes 1.5 s for the answer to a heartbeat request.
-        (5_000, Profile::Default | Profile::Fast) => Some([3_500, 4_500]),
+        5_000 => Some([3_500, 4_500]),
         _ => None,
     }
 }

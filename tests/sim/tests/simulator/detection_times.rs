@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swimlet_sim::{NodeId, Profile, Span, Times, What, detection, parse_scenario, run_with};
+use swimlet_sim::{NodeId, Span, Times, What, detection, parse_scenario, run_with};
 
 const SLOW_LEASES: Span = Span::from_secs(480);
 
@@ -66,7 +66,7 @@ fn a_node_lost_in_a_cluster_restart_is_marked_within_60_s_of_the_election() {
 fn in_small_clusters_99_percent_of_crashes_are_marked_within_6_s() {
     const CRASHES: u64 = 200;
     for nodes in [4, 5, 7, 10] {
-        let world = |seed| detection(nodes, Profile::Default, 1, seed, || {}).unwrap();
+        let world = |seed| detection(nodes, 1, seed, || {}).unwrap();
         let worlds: Vec<_> = (1..=CRASHES).map(world).collect();
         let times = Times::of_all(&worlds);
         assert!(worlds.iter().all(|world| world.micros.len() == 1));
