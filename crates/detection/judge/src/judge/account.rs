@@ -5,12 +5,13 @@ use std::time::Duration;
 use swimlet_protocol::NodeName;
 
 use super::Judge;
-use super::gate::{Gate, next_step};
+use super::gate::Gate;
 use crate::constants::{IN_TREE_GRACE, ROUNDS_MIN};
 use crate::evidence::self_checks::ProofStatus;
 use crate::evidence::state::{Node, WriteState};
 use crate::facts::Facts;
 use crate::interface::account::{Account, Awaits, Cause, Done, Health, Missing};
+use crate::interface::config::Step;
 use crate::interface::explain::Found;
 use crate::interface::table::{Agent, Heartbeats, Port};
 use crate::interface::verdict::{Rule, Verdict};
@@ -104,8 +105,9 @@ impl Judge {
             Gate::Suppress(rule) => Awaits::Release(rule),
             Gate::AwaitQuorum => Awaits::Release(Rule::BrakeMinority),
             Gate::Delay => Awaits::Delay,
+            Gate::Settle => Awaits::Leader,
             Gate::AwaitRenewal => Awaits::Objection,
-            Gate::Wait if !self.may_write(node, facts, Some(mark), next_step(node)) => {
+            Gate::Wait if !self.may_write(node, facts, Some(mark), Step::Replicas) => {
                 Awaits::Leader
             }
             Gate::Wait if holds::chance_to_object(facts, mark) != ChanceToObject::Given => {

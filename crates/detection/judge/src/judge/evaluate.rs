@@ -77,6 +77,7 @@ impl Judge {
         match gate {
             Gate::Open => self.decide(slot, facts, mark),
             Gate::Wait => {}
+            Gate::Settle => node.marks.await_settling(self.now),
             Gate::Unchanged => node.record_verdict(self.now, mark.verdict, mark.rule),
             Gate::Suppress(rule) => {
                 self.read_lease(slot, LEASE_READ_INTERVAL);

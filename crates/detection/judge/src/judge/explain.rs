@@ -27,7 +27,9 @@ impl Judge {
             seen: node.seen.clone(),
             found: ruling.map(|ruling| self.found(node, &facts, ruling)),
             withheld: ruling.and_then(|ruling| self.withheld_by(node, &facts, ruling)),
-            may_write: self.may_write(node, &facts, ruling, Step::Replicas),
+            may_write: self.may_write(node, &facts, ruling, Step::Replicas)
+                && (!node.marks.is_marking_pods()
+                    || self.is_settled_for_node(node, &facts, ruling)),
             is_confirmed_unreachable: self.confirms_silent_host(node, &facts, ruling),
             pod_order: node.pod_order,
             node_threshold: node.threshold(Step::Node, self.now),

@@ -29,6 +29,8 @@ pub(super) enum Gate {
     Suppress(Rule),
     /// The replicas are marked, and the Node's delay has not ended.
     Delay,
+    /// The replicas are marked, and the Node waits longer than they do after a disruption.
+    Settle,
     /// The quorum check must succeed first, or the kubelet must be silent.
     AwaitQuorum,
     /// The kubelet may have seen no request, so its next Lease renewal is awaited.
@@ -57,8 +59,8 @@ impl Judge {
         if step == Step::Node && self.delay_for(node, facts, mark).is_some() {
             return Gate::Delay;
         }
-        if !self.may_write(node, facts, Some(mark), step) {
-            return Gate::Wait;
+        if step == Step::Node && !self.is_settled_for_node(node, facts, Some(mark)) {
+            return Gate::Settle;
         }
         if holds::quorum(facts, &limits, mark) == Quorum::Unconfirmed {
             return Gate::AwaitQuorum;
@@ -153,7 +155,7 @@ impl Judge {
 }
 
 /// The step whose waits apply to the node's next decision.
-pub(super) fn next_step(node: &Node) -> Step {
+fn next_step(node: &Node) -> Step {
     if node.marks.is_marking_pods() {
         Step::Node
     } else {

@@ -37,7 +37,7 @@ impl Judge {
             node.profile.timing(Step::Replicas),
             node.profile.timing(Step::Node),
         );
-        let is_settled = self.may_write(node, facts, Some(mark), Step::Node);
+        let is_settled = self.is_settled_for_node(node, facts, Some(mark));
         let is_read = (node.heartbeats).has_fresh_read(self.now, second.lease_window);
         // The first step's waits have passed, so at most the differences remain.
         let waits = [
@@ -48,10 +48,25 @@ impl Judge {
         waits.into_iter().flatten().max()
     }
 
+    /// Whether the Node's longer wait after a disruption is over, given that the replicas' is. A node with a
+    /// delay waits the difference only once, or disruptions every few seconds would prevent its mark.
+    pub(super) fn is_settled_for_node(
+        &self,
+        node: &Node,
+        facts: &Facts,
+        ruling: Option<Ruling>,
+    ) -> bool {
+        let settling = |step| node.profile.timing(step).settling;
+        let difference = settling(Step::Node).saturating_sub(settling(Step::Replicas));
+        let since = node.marks.pods().and_then(|mark| mark.settling_since);
+        let has_waited = since.is_some_and(|since| self.now.since(since) >= difference);
+        (has_waited && self.has_delay(node)) || self.may_write(node, facts, ruling, Step::Node)
+    }
+
     /// Returns what remains of the node's delay for this mark, if anything.
     pub(super) fn delay_for(&self, node: &Node, facts: &Facts, mark: Ruling) -> Option<Duration> {
         let mut delay = self.node_mark_delay(node);
-        let threshold = node.threshold(Step::Node, self.now);
+        let threshold = self.node_threshold(node);
         // Its kubelet has ended its pods, so the host's return would not bring them back.
         if mark.verdict == Unreachable && rules::announced_shutdown(facts) {
             delay = delay.min(threshold);
@@ -63,12 +78,19 @@ impl Judge {
             let served = mark.silence.began().since(delay_began(node, pods));
             delay = delay.min(delay.saturating_sub(served).max(threshold));
         }
-        holds::node_mark_delay(facts, mark, delay)
+        // An older failure of the kubelet can end the delay, but not the threshold of a silent host.
+        let is_brief = mark.verdict == Unreachable && !mark.silence.has_lasted(threshold);
+        let threshold_left = is_brief.then(|| threshold.saturating_sub(mark.silence.length()));
+        holds::node_mark_delay(facts, mark, delay).max(threshold_left)
     }
 
     fn configured_delay(&self, node: &Node) -> Duration {
         let policy = node.policy.as_ref();
         policy.map_or(self.config.node_mark_delay, |own| own.node_mark_delay)
+    }
+
+    fn has_delay(&self, node: &Node) -> bool {
+        !self.configured_delay(node).is_zero()
     }
 
     /// The delay that the settings or one of its pods give the node.
@@ -79,12 +101,18 @@ impl Judge {
         }
     }
 
-    /// No setting shortens the Node's threshold. A machine that is off has no transient outage to outwait.
-    fn node_mark_delay(&self, node: &Node) -> Duration {
-        if node.is_proven_off() {
+    /// No setting shortens the Node's threshold. Proof that ends a configured delay ends it too, because a
+    /// machine that is off has no transient outage to outwait.
+    fn node_threshold(&self, node: &Node) -> Duration {
+        if node.is_proven_off() && self.has_delay(node) {
             return Duration::ZERO;
         }
-        (self.requested_delay(node)).max(node.threshold(Step::Node, self.now))
+        node.threshold(Step::Node, self.now)
+    }
+
+    fn node_mark_delay(&self, node: &Node) -> Duration {
+        let delay = self.requested_delay(node) * u32::from(!node.is_proven_off());
+        delay.max(self.node_threshold(node))
     }
 
     pub(super) fn delay_left(&self, node: &Node, mark: PodMark) -> Duration {

@@ -19,14 +19,13 @@ impl Judge {
                     && mark.decision.verdict == Verdict::Unreachable
                     && !self.delay_left(node, mark).is_zero()
             };
-            node.marks.pods().is_some_and(waits) && self.has_delay(&node.seen.node)
+            node.marks.pods().is_some_and(waits) && !self.requested_delay(node).is_zero()
         };
         self.world.nodes.values().filter(is_delayed).map(Node::name)
     }
 
     pub(super) fn on_proven_off(&mut self, node: &NodeRef, read_at: Moment) {
         if self.leadership.is_leader()
-            && self.has_delay(node)
             && self.is_unreachable_since(node, read_at)
             && let Some(known) = self.world.nodes.get_mut(&node.name)
         {
@@ -39,11 +38,6 @@ impl Judge {
     #[must_use]
     pub fn is_proven_off(&self, node: &NodeRef) -> bool {
         self.world.nodes.find(node).is_some_and(Node::is_proven_off)
-    }
-
-    fn has_delay(&self, node: &NodeRef) -> bool {
-        let node = self.world.nodes.find(node);
-        node.is_some_and(|node| !self.requested_delay(node).is_zero())
     }
 
     fn is_unreachable_since(&self, node: &NodeRef, since: Moment) -> bool {

@@ -230,7 +230,7 @@ impl Judge {
         }
     }
 
-    /// A new leader waits one detection interval before its first write, and restarts the cases that
+    /// A new leader waits its settling time before its first write, and restarts the cases that
     /// it did not verify as a follower.
     pub(super) fn on_leadership(&mut self, leads: bool) {
         if !self.leadership.set_leader(self.now, leads) {

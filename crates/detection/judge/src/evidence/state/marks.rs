@@ -55,6 +55,8 @@ pub(crate) struct PodMark {
     pub(crate) decision: Write,
     /// When the evidence for the first such decision began, plus the length of later process pauses.
     pub(crate) since: Moment,
+    /// When the Node first waited for nothing but its settling time.
+    pub(crate) settling_since: Option<Moment>,
     /// False if observe mode only reported it.
     pub(crate) is_enforced: bool,
     /// Whether nothing has forbidden the decision since. Only then may further pods be marked.
@@ -108,9 +110,11 @@ impl Marks {
         match outcome {
             WriteOutcome::PodsOnly | WriteOutcome::WouldMarkPods => {
                 let earlier = self.pods.map(|mark| mark.since);
+                let settling_since = self.pods.and_then(|mark| mark.settling_since);
                 self.pods = self.write.take().map(|decision| PodMark {
                     decision,
                     since: earlier.map_or(decision.began, |since| since.min(decision.began)),
+                    settling_since,
                     is_enforced,
                     is_current,
                 });
@@ -174,6 +178,12 @@ impl Marks {
     pub(crate) fn stop_marking_pods(&mut self) {
         if let Some(mark) = &mut self.pods {
             mark.is_current = false;
+        }
+    }
+
+    pub(crate) fn await_settling(&mut self, now: Moment) {
+        if let Some(mark) = &mut self.pods {
+            mark.settling_since.get_or_insert(now);
         }
     }
 
