@@ -35,10 +35,7 @@ pub(super) fn profile(facts: &Facts, status: &v1::Status) -> Check {
     let threshold = |profile: Profile| profile.timing(Step::Replicas).threshold;
     let current = profile.parse().map(threshold).unwrap_or_default();
     if current <= threshold(Profile::Fast) {
-        return Check::ok(
-            name,
-            format!("{profile}; no profile detects a crash sooner"),
-        );
+        return Check::ok(name, format!("{profile}; no profile marks replicas sooner"));
     }
     let outage = Duration::from_millis(week.longest_brief_ms.max(week.threshold_reached_ms));
     // A day has working hours and a night of backups.

@@ -37,7 +37,7 @@ fn an_empty_short_or_unstored_record_never_advises_enforce() {
 #[test]
 fn the_advised_profile_would_have_marked_no_replica_at_any_delay() {
     for (profile, reached_ms, words) in [
-        ("default", 0, "no profile detects a crash sooner"),
+        ("default", 0, "no profile marks replicas sooner"),
         ("cautious", 0, "allows profile default"),
         ("cautious", 1_000, "allows no faster profile"),
     ] {
