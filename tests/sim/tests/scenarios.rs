@@ -93,7 +93,14 @@ fn main() -> ExitCode {
 }
 
 /// Turns an expected mark into a permission to mark those nodes at any time, with any verdict.
+/// Replicas must stay or return under any Leases.
 fn as_permission(expect: &Expect) -> Option<Expect> {
+    if matches!(
+        expect,
+        Expect::ReplicasReturn { .. } | Expect::ReplicasStay { .. }
+    ) {
+        return Some(expect.clone());
+    }
     let (Expect::Written { of, .. } | Expect::MayBeWritten { of, .. }) = expect else {
         return None;
     };
