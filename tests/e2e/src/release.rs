@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use swimlet_rig::{build_image, output_of, repository, target_dir};
 
 /// The commit of the last release.
-const RELEASED: &str = "a7e3227b2d8795a3a12c13ace4bd2e895c25fd40";
+const RELEASED: &str = "c3407c6bc65ecb44725a082468cf23f4bc48d430";
 /// What `cargo test` and `cargo run` tell a program about its package. Build scripts that watch
 /// these variables would run again in a nested build.
 const PACKAGE_VARIABLES: [&str; 3] = ["CARGO_PKG_", "CARGO_MANIFEST_", "CARGO_BIN_"];

@@ -15,14 +15,14 @@ use swimlet_rig::{Node, eventually};
 use tokio::time::{Instant, sleep_until};
 
 const SIGNED: &str = "swimlet_transport_total{what=\"enrolments_signed\"}";
-/// 0.5.0 marked the Node in such a pause.
+/// Long enough for the first step, and too short for the second.
 const PAUSE: Duration = Duration::from_secs(10);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_release_is_upgraded_with_helm() {
     let (world, mut former) = (cluster().await, Release::former().unwrap());
-    let former_default = ["--set", "heartbeatRequests=auto"];
-    former.install.extend(former_default.map(String::from));
+    let own_value = ["--set", "heartbeatRequests=auto"];
+    former.install.extend(own_value.map(String::from));
     world.install(&former, Mode::Enforce).await;
     upgrade_during_failures(&world, &former, async || {
         upgrade_crds(&world).await;
@@ -47,7 +47,6 @@ async fn a_release_is_upgraded_with_kustomize() {
     world
         .wait_rollout("daemonset/swimlet-agent", 3 * SOON)
         .await;
-    assert_eq!(setting(&world, "heartbeat-requests").await, "auto");
     let upgrade = async || apply_kustomization(&world, Release::current()).await;
     upgrade_during_failures(&world, &former, upgrade).await;
     assert_eq!(setting(&world, "heartbeat-requests").await, "always");
