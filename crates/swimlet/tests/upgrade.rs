@@ -13,6 +13,8 @@
 use std::path::Path;
 use std::time::Duration;
 
+use k8s_openapi::api::events::v1::Event;
+use kube::api::{Api, ListParams};
 use swimlet_rig::{eventually, http_get, metric};
 
 use swimlet_fixtures::mesh::{AGGREGATORS, Mesh, name};
@@ -44,6 +46,7 @@ async fn a_rolling_upgrade_of_fifty_members_marks_no_live_node() {
         wait_healthy(&mesh).await;
     }
     assert_eq!(mesh.writes(), 0, "a live node was marked");
+    assert_eq!(first_steps(&mesh).await, 0, "a live node lost its replicas");
 
     mesh.kill(NODES - 1).await;
     eventually(SOON, "the dead node to be marked", async || {
@@ -51,6 +54,15 @@ async fn a_rolling_upgrade_of_fifty_members_marks_no_live_node() {
     })
     .await
     .unwrap();
+    assert_ne!(first_steps(&mesh).await, 0, "the first step has an Event");
+}
+
+/// Counts the first steps by their Events, because these nodes have no pods.
+async fn first_steps(mesh: &Mesh) -> usize {
+    let events = Api::<Event>::all(mesh.fake_api().client().unwrap());
+    let events = events.list(&ListParams::default()).await.unwrap();
+    let reasons = events.iter().filter_map(|event| event.reason.as_deref());
+    reasons.filter(|it| *it == "NodeMarkDelayed").count()
 }
 
 /// Waits until every member sees all others alive, and one aggregator leads.
