@@ -445,8 +445,8 @@ async fn a_database_pod_delays_its_node_unless_there_is_proof() {
 
     let exempt = json!({ "swimlet.dev/wait-for-node": "false" });
     let exempt = mock.with("pods.1.metadata.annotations", exempt);
-    for prompt in [&released, &exempt, &mock.fenced()] {
-        assert_eq!(prompt.new_requests("a1").await[1], Timed(5));
+    for (prompt, seconds) in [(&released, 5), (&exempt, 3), (&mock.fenced(), 5)] {
+        assert_eq!(prompt.new_requests("a1").await[1], Timed(seconds));
     }
     let delay = "status.settings.node-mark-delay.value";
     let delayed = exempt.with(delay, "40s");

@@ -141,6 +141,12 @@ impl<'a> Crash<'a> {
         let mut delay = policy.node_mark_delay(swimlet.node_mark_delay);
         let replicas_marked_s = self.detected_s(swimlet, id, profile.timing(Step::Replicas));
         let silent_s = self.detected_s(swimlet, id, profile.timing(Step::Node));
+        // Proof ends the Node's threshold only together with a configured delay.
+        let proven_s = if delay.is_zero() {
+            silent_s
+        } else {
+            replicas_marked_s
+        };
         if node_workloads.is_delayed {
             delay = delay.max(WAITING_POD_DELAY);
         }
@@ -148,9 +154,7 @@ impl<'a> Crash<'a> {
         let released_s = fence.and_then(|(proof, fence_s)| {
             let fencer_s = self.fencer_s.ok_or("no fencer is left")?;
             let first_reading_s = match proof {
-                // The fencer reads early only to end a delay.
-                Proof::Device if delay.is_zero() => silent_s,
-                Proof::Device => replicas_marked_s,
+                Proof::Device => proven_s,
                 Proof::ShutdownTaint => delayed_s + CLOUD_CHECK_S,
             };
             Ok(first_reading_s.max(fencer_s) + fence_s)

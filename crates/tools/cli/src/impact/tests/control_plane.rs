@@ -47,8 +47,8 @@ async fn endpoints_wait_for_a_new_controller_manager_only_if_swimlet_cannot_mark
     let mock = mock
         .with_kube_proxy("https://api.example")
         .with_pings("2", "3");
-    assert_eq!(mock.new_requests("a2").await, [Timed(50), Timed(5)]);
-    assert_eq!(mock.new_requests("a1").await, [Timed(65), Timed(7)]);
+    assert_eq!(mock.new_requests("a2").await, [Timed(50), Timed(3)]);
+    assert_eq!(mock.new_requests("a1").await, [Timed(65), Timed(6)]);
     let mock = mock.with("status.settings", json!({}));
     assert_eq!(mock.new_requests("a1").await, [Timed(65), Timed(17)]);
     assert_eq!(mock.new_requests("b1").await, [Timed(50), Timed(6)]);
@@ -59,17 +59,19 @@ async fn kube_proxy_behind_a_shared_address_needs_short_pings() {
     let mock = MockCluster::new().with_control_plane();
     let mock = mock.with_kube_proxy("https://api.example:6443");
     assert_eq!(mock.outages(PROXY).await, Some([Timed(65), Timed(46)]));
-    assert_eq!(mock.new_requests("a2").await, [Timed(50), Timed(5)]);
-    let rows = "2 nodes Kubernetes alone: 50 s; with swimlet: 5 s (as for a2) \
+    assert_eq!(mock.new_requests("a2").await, [Timed(50), Timed(3)]);
+    let rows = "2 nodes Kubernetes alone: 50 s; with swimlet: 3 s (as for a2) \
+                replicas after 3 s; the Node and other pods after 5 s \
                 2 nodes Kubernetes alone: 50 s; with swimlet: 46 s (as for b1) 1 node";
-    assert!(mock.text().await.contains(rows));
+    let text = mock.text().await;
+    assert!(text.contains(rows), "{text}");
     let command = mock.kube_proxy_command().await.unwrap();
     assert!(command.ends_with("SECONDS=2 HTTP2_PING_TIMEOUT_SECONDS=3"));
     assert_eq!(mock.with_cleaner("enforce").swimlet(PROXY).await, Timed(46));
 
     let short = mock.with_pings("2", "3");
     assert_eq!(short.outages(PROXY).await, None);
-    assert_eq!(short.new_requests("a1").await[1], Timed(7));
+    assert_eq!(short.new_requests("a1").await[1], Timed(6));
     let floating = short.with_lease("plndr-cp-lock");
     assert_eq!(floating.new_requests("a1").await[1], Timed(16));
     for (idle, timeout, seconds) in [("0", "3", 1_021), ("x", "3", 34), ("2", "0", 18)] {
@@ -125,7 +127,7 @@ async fn an_unknown_proxy_gets_no_time_for_the_loss_of_an_api_server() {
         (known.with("pods.+", cilium), "because Cilium"),
     ] {
         assert_eq!(mock.new_requests("a1").await, [DependsOnProxy; 2], "{why}");
-        assert_eq!(mock.new_requests("a2").await, [Timed(50), Timed(5)]);
+        assert_eq!(mock.new_requests("a2").await, [Timed(50), Timed(3)]);
         let text = mock.text().await;
         let row = "3 nodes not known here; run `swimlet drill` (as for a1)";
         assert!(text.contains(row) && text.contains(why), "{text}");
