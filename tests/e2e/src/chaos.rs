@@ -1,5 +1,5 @@
 //! Injects random faults into a real cluster, and checks the history by the three rules of
-//! [`swimlet_checker`].
+//! [`swimlet_checker`]. They apply to both steps: the mark of a node's replica, and that of its Node.
 //!
 //! `schedule` draws the faults from a seed and `inject` applies them. `observe` adds what the API
 //! server and the process table show to the `history`. `truth` turns that history into the checker's
@@ -62,6 +62,7 @@ pub async fn run(options: Options) -> Report {
     // Built first, so that the compiler does not starve the cluster.
     Release::current();
     let world = World::start(setup(options.leases), Mode::Enforce).await;
+    world.deploy_web_servers(&world.nodes).await;
     let recorder = Recorder::start();
     let _watches = observe::watch_api_server(&world, &recorder);
     let rounds = async {
@@ -89,7 +90,7 @@ pub async fn run(options: Options) -> Report {
 
 /// A managed control plane. The nodes count from 0, as they do in the checker's messages.
 fn setup(leases: Leases) -> Setup {
-    let mut setup = Setup::new(NODES, 0);
+    let mut setup = Setup::new(NODES, 0).with_default_delay();
     for (index, node) in setup.nodes.iter_mut().enumerate() {
         node.name = node_name(index);
     }

@@ -20,6 +20,7 @@ pub(super) enum Event {
     Fault(Kind, Option<usize>, Phase),
     /// The reason of a Node's `Ready=Unknown`, or none if it has another status.
     Unknown(usize, Option<String>),
+    Replica(usize, Replica),
     AgentPod(usize, AgentPod),
     /// The pid of a member, or none if it does not run.
     Process(usize, Role, Option<u32>),
@@ -34,6 +35,17 @@ pub(super) enum Phase {
     Active,
     Undoing,
     Over,
+}
+
+/// The Ready condition of a node's pod of the Service `web`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Replica {
+    #[default]
+    Ready,
+    /// Its kubelet or the controller manager has set it to False.
+    NotReady,
+    /// Another client has set it to False, which can only be swimlet.
+    Marked,
 }
 
 /// A node's agent pod, as the API server has it.
@@ -95,14 +107,19 @@ impl Recorder {
         println!("{:7.1} s  {line}", self.now().as_secs_f64());
     }
 
-    /// Whether the Node's Ready condition is Unknown now.
-    pub(super) fn is_unknown(&self, node: usize) -> bool {
+    /// Whether the Node's Ready condition is Unknown now, and its replica is not Ready.
+    pub(super) fn is_marked(&self, node: usize) -> bool {
         let entries = self.entries.lock().unwrap();
-        let latest = entries.iter().rev().find_map(|entry| match &entry.event {
+        let latest_first = || entries.iter().rev().map(|entry| &entry.event);
+        let is_unknown = latest_first().find_map(|event| match event {
             Event::Unknown(of, reason) if *of == node => Some(reason.is_some()),
             _ => None,
         });
-        latest.unwrap_or(false)
+        let has_left = latest_first().find_map(|event| match event {
+            Event::Replica(of, replica) if *of == node => Some(*replica != Replica::Ready),
+            _ => None,
+        });
+        is_unknown == Some(true) && has_left == Some(true)
     }
 
     pub(super) fn history(&self) -> Vec<Entry> {
@@ -121,6 +138,7 @@ impl fmt::Display for Event {
             Self::Fault(kind, node, phase) => (*node, format!("{kind}: {phase:?}")),
             Self::Unknown(node, Some(reason)) => (Some(*node), format!("Ready=Unknown, {reason}")),
             Self::Unknown(node, None) => (Some(*node), "Ready is not Unknown".into()),
+            Self::Replica(node, replica) => (Some(*node), format!("replica: {replica:?}")),
             Self::AgentPod(node, pod) => (Some(*node), format!("agent pod: {pod:?}")),
             Self::Process(node, role, Some(pid)) => (Some(*node), format!("{role:?} is pid {pid}")),
             Self::Process(node, role, None) => (Some(*node), format!("{role:?} does not run")),

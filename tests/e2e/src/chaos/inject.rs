@@ -71,7 +71,7 @@ impl Injection<'_> {
         let began = Instant::now();
         sleep(self.fault.lasts).await;
         if let Some(node) = self.node.filter(|_| self.fault.until_marked) {
-            while !self.recorder.is_unknown(node) && began.elapsed() < LONGEST_FAILURE {
+            while !self.recorder.is_marked(node) && began.elapsed() < LONGEST_FAILURE {
                 sleep(POLL_INTERVAL).await;
             }
         }

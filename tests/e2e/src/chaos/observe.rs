@@ -19,7 +19,7 @@ use swimlet_rig::eventually;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::history::{AgentPod, Event, Recorder};
+use super::history::{AgentPod, Event, Recorder, Replica};
 use super::schedule::AGGREGATORS;
 use super::{NODES, node_name};
 use crate::world::is_ready;
@@ -27,6 +27,8 @@ use crate::{NAMESPACE, World, ready_of};
 
 /// The name of the aggregators' Deployment, and of their Lease.
 const AGGREGATOR: &str = "swimlet-aggregator";
+/// The field managers of Kubernetes that write a pod's Ready condition.
+const KUBERNETES_MANAGERS: [&str; 2] = ["kubelet", "kube-controller-manager"];
 /// Shorter than a kubelet takes to restart a container.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 /// Enough for a whole roll-out on a busy machine.
@@ -43,6 +45,8 @@ pub(super) fn watch_api_server(world: &World, recorder: &Recorder) -> JoinSet<()
     let leases = Api::namespaced(client(), NAMESPACE);
     let mut tasks = JoinSet::new();
     tasks.spawn(watch(Api::all(client()), all(), unknowns, recorder.clone()));
+    let web_pods = Api::namespaced(client(), "default");
+    tasks.spawn(watch(web_pods, all(), replicas, recorder.clone()));
     tasks.spawn(watch(pods, agents, agent_pods, recorder.clone()));
     tasks.spawn(watch(leases, election, leader, recorder.clone()));
     tasks
@@ -75,6 +79,29 @@ fn unknowns(nodes: &[Arc<Node>]) -> Vec<Event> {
         Some(Event::Unknown(index_of(&node.name_any())?, reason))
     };
     nodes.iter().filter_map(describe).collect()
+}
+
+fn replicas(pods: &[Arc<Pod>]) -> Vec<Event> {
+    let describe = |pod: &Arc<Pod>| {
+        let replica = if is_ready(pod) {
+            Replica::Ready
+        } else if readiness_manager(pod).is_some_and(|it| KUBERNETES_MANAGERS.contains(&it)) {
+            Replica::NotReady
+        } else {
+            Replica::Marked
+        };
+        Some(Event::Replica(node_of(pod)?, replica))
+    };
+    pods.iter().filter_map(describe).collect()
+}
+
+/// The client that last changed the status of the pod's Ready condition.
+fn readiness_manager(pod: &Pod) -> Option<&str> {
+    const STATUS: &str = r#"/f:status/f:conditions/k:{"type":"Ready"}/f:status"#;
+    pod.managed_fields().iter().find_map(|entry| {
+        entry.fields_v1.as_ref()?.0.pointer(STATUS)?;
+        entry.manager.as_deref()
+    })
 }
 
 fn agent_pods(pods: &[Arc<Pod>]) -> Vec<Event> {
@@ -129,8 +156,8 @@ pub(super) async fn sample_processes(world: &World, recorder: &Recorder) -> ! {
     }
 }
 
-/// Waits until all Nodes and members are Ready and no roll-out is under way. Returns the nodes in the
-/// order of the schedule's targets: the leader's, the followers', the others.
+/// Waits until all Nodes, replicas and members are Ready and no roll-out is under way. Returns the nodes
+/// in the order of the schedule's targets: the leader's, the followers', the others.
 pub(super) async fn wait_recovered(world: &World) -> Result<Vec<usize>> {
     eventually(RECOVERY_DEADLINE, "the cluster to recover", async || {
         sleep(RECOVERY_INTERVAL).await;
@@ -139,6 +166,8 @@ pub(super) async fn wait_recovered(world: &World) -> Result<Vec<usize>> {
             let is_ready = ready_of(&node).is_some_and(|ready| ready.status == "True");
             ensure!(is_ready, "{} is not Ready", node.name_any());
         }
+        let serving = world.nodes_with_ready_endpoints().await?;
+        ensure!(serving.len() == NODES, "replicas serve on {serving:?}");
         ensure_rolled_out(world).await?;
         let agents = running_members(world, Role::Agent).await?;
         ensure!(agents.len() == NODES, "agents run on {agents:?}");

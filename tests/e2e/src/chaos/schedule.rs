@@ -33,7 +33,7 @@ pub(super) struct Fault {
     /// An index into [`ROLES`], unless the fault applies to the cluster.
     pub(super) target: Option<usize>,
     pub(super) lasts: Duration,
-    /// After `lasts`, it goes on until its Node is Unknown, or for [`LONGEST_FAILURE`] in all.
+    /// After `lasts`, it goes on until its replica and its Node are marked, or for [`LONGEST_FAILURE`] in all.
     pub(super) until_marked: bool,
 }
 

@@ -1,13 +1,13 @@
-//! Derives the checker's ground truth from a history, and runs the checker on it.
+//! Derives the checker's ground truth from a history, and runs a checker on it for each step.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swimlet_checker::{Checker, Cluster, Held, Node, Violation};
+use swimlet_checker::{Checker, Cluster, Held, Node, RENEWAL, Rule, Violation};
 use swimlet_protocol::Role;
 
 use super::fault::{Kind, Loss};
-use super::history::{AgentPod, Entry, Event, KUBERNETES_REASON, Phase};
+use super::history::{AgentPod, Entry, Event, KUBERNETES_REASON, Phase, Replica};
 use super::{Leases, NODES};
 
 #[cfg(test)]
@@ -21,38 +21,82 @@ const LONGEST_WATCH_STALL: Duration = Duration::from_secs(45);
 /// With client-go's usual timing, a takeover needs up to 24 s. If an aggregator could write for longer
 /// and none is elected, that is swimlet's fault and no exemption.
 const LONGEST_ELECTION: Duration = Duration::from_secs(25);
+/// The default node mark delay, less 3 s in which the last probes before a failure may go unanswered.
+const NODE_MARKED_FROM: Duration = Duration::from_secs(37);
 
-/// Checks the history up to `end`. Returns the violations with their times, and the checker.
-pub(super) fn check(
-    history: &[Entry],
-    end: Duration,
-    leases: Leases,
-) -> (Vec<(Duration, Violation)>, Checker) {
-    let mut replay = Replay::default();
+/// What swimlet marks, in order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    Replica,
+    Node,
+}
+
+/// The result of the rules for one step.
+#[derive(Debug, Default)]
+pub(super) struct Checked {
+    pub(super) checker: Checker,
+    /// With their times, earliest first.
+    pub(super) violations: Vec<(Duration, Violation)>,
+}
+
+impl Step {
+    pub(super) const ALL: [Self; 2] = [Self::Replica, Self::Node];
+}
+
+/// Checks one step in the history up to `end`.
+///
+/// Both steps have the same deadlines. The delay counts from the failure, and so ends before any of them.
+pub(super) fn check(history: &[Entry], end: Duration, leases: Leases, step: Step) -> Checked {
+    let mut replay = Replay::new(step);
     replay.checker.set_slow_leases(leases == Leases::Off);
     for Entry { at, event } in history {
         replay.advance(*at);
-        if let Some(node) = replay.truth.apply(event) {
-            replay.observe(*at);
-            let violations = replay.checker.mark(node).into_iter();
-            replay
-                .violations
-                .extend(violations.map(|violation| (*at, violation)));
+        if let Some((_, node)) = replay.truth.apply(event).filter(|(of, _)| *of == step) {
+            replay.mark(node);
         }
     }
     replay.advance(end);
-    (replay.violations, replay.checker)
+    Checked {
+        checker: replay.checker,
+        violations: replay.violations,
+    }
 }
 
 /// Observes at every event, so that the truth is constant between two observations.
-#[derive(Default)]
 struct Replay {
+    step: Step,
     truth: Truth,
     checker: Checker,
     violations: Vec<(Duration, Violation)>,
 }
 
 impl Replay {
+    fn new(step: Step) -> Self {
+        Self {
+            step,
+            truth: Truth::default(),
+            checker: Checker::default(),
+            violations: Vec::new(),
+        }
+    }
+
+    /// Checks a mark that swimlet has just made.
+    fn mark(&mut self, node: usize) {
+        let now = self.truth.now;
+        self.observe(now);
+        let failed_for = now - self.truth.nodes[node].healthy_at;
+        let is_early = self.step == Step::Node && failed_for < NODE_MARKED_FROM;
+        let early = is_early.then(|| Violation {
+            rule: Rule::NotHasty,
+            text: format!(
+                "node {node} was marked {failed_for:?} after its fault, within the delay"
+            ),
+        });
+        let violations = self.checker.mark(node).into_iter().chain(early);
+        self.violations
+            .extend(violations.map(|violation| (now, violation)));
+    }
+
     fn advance(&mut self, to: Duration) {
         while self.truth.now < to {
             self.observe(to.min(self.truth.now + TICK));
@@ -60,7 +104,7 @@ impl Replay {
     }
 
     fn observe(&mut self, now: Duration) {
-        let cluster = self.truth.until(now);
+        let cluster = self.truth.until(now, self.step);
         for node in 0..NODES {
             self.checker
                 .set_requests_refused(node, self.truth.refuses_requests(node));
@@ -93,15 +137,20 @@ struct Truth {
 struct NodeState {
     /// The reason of its `Ready=Unknown`.
     unknown: Option<String>,
+    replica: Replica,
     agent_pod: AgentPod,
     agent_runs: bool,
     aggregator_runs: bool,
     deaf_until: Duration,
+    /// When a fault or a stalled watch last affected it.
+    troubled_at: Duration,
+    /// When it had last been free of both for a whole [`RENEWAL`].
+    healthy_at: Duration,
 }
 
 impl Truth {
-    /// Applies an event at the current time. Returns the node if the event is a mark by swimlet.
-    fn apply(&mut self, event: &Event) -> Option<usize> {
+    /// Applies an event at the current time. Returns the step and the node if the event is a mark by swimlet.
+    fn apply(&mut self, event: &Event) -> Option<(Step, usize)> {
         match *event {
             Event::Fault(kind, node, phase) => self.enter(kind, node, phase),
             Event::Unknown(node, ref reason) => {
@@ -109,7 +158,14 @@ impl Truth {
                     reason.iter().any(|reason| reason != KUBERNETES_REASON)
                 };
                 let before = std::mem::replace(&mut self.nodes[node].unknown, reason.clone());
-                return (is_mark(reason) && !is_mark(&before)).then_some(node);
+                return (is_mark(reason) && !is_mark(&before)).then_some((Step::Node, node));
+            }
+            Event::Replica(node, replica) => {
+                let state = &mut self.nodes[node];
+                state.replica = replica;
+                // Under an Unknown, the pods only follow their Node.
+                let is_first_step = replica == Replica::Marked && state.unknown.is_none();
+                return is_first_step.then_some((Step::Replica, node));
             }
             Event::AgentPod(node, pod) => self.nodes[node].agent_pod = pod,
             Event::Process(node, Role::Agent, pid) => self.nodes[node].agent_runs = pid.is_some(),
@@ -133,7 +189,7 @@ impl Truth {
     }
 
     /// Returns what is true from the current time until `now`, and moves on to `now`.
-    fn until(&mut self, now: Duration) -> Cluster {
+    fn until(&mut self, now: Duration, step: Step) -> Cluster {
         let leader_can_write = self.leader.is_some_and(|node| self.could_write(node));
         let is_electing = !leader_can_write && (0..NODES).any(|node| self.could_write(node));
         self.election = if is_electing {
@@ -146,13 +202,22 @@ impl Truth {
             can_write: leader_can_write || self.election > LONGEST_ELECTION,
             // The only API server keeps running, and keeps its watches while etcd stalls.
             api_server_lost: false,
-            nodes: (0..NODES).map(|node| self.node(node)).collect(),
+            nodes: (0..NODES).map(|node| self.node(node, step)).collect(),
         };
+        for node in 0..NODES {
+            let has_fault = self.faults_of(node).next().is_some();
+            let state = &mut self.nodes[node];
+            if has_fault || self.now < state.deaf_until {
+                state.troubled_at = now;
+            } else if now - state.troubled_at >= RENEWAL {
+                state.healthy_at = now;
+            }
+        }
         self.now = now;
         cluster
     }
 
-    fn node(&self, node: usize) -> Node {
+    fn node(&self, node: usize, step: Step) -> Node {
         let state = &self.nodes[node];
         let has_agent_pod = state.agent_pod != AgentPod::NotRunning;
         let answers_control_requests = |other: usize| {
@@ -170,7 +235,10 @@ impl Truth {
             can_echo: self.can_echo(node),
             can_be_asked: has_agent_pod && (0..NODES).any(answers_control_requests),
             fails_visibly: self.faults_of(node).any(is_visible),
-            is_unknown: state.unknown.is_some(),
+            is_unknown: match step {
+                Step::Replica => state.replica != Replica::Ready,
+                Step::Node => state.unknown.is_some(),
+            },
             // No Node is deleted or held, every kubelet can be checked, and the checker needs echoes
             // only after the loss of an API server.
             ..Node::HEALTHY

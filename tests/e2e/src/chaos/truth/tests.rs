@@ -1,5 +1,5 @@
 use swimlet_checker::Held::{Always, Never, Sometimes};
-use swimlet_checker::{Rule, Tally};
+use swimlet_checker::Tally;
 
 use super::*;
 
@@ -48,27 +48,30 @@ impl Script {
         self.at(second, Event::Unknown(node, Some(reason.into())))
     }
 
+    fn replica(self, second: u64, node: usize, replica: Replica) -> Self {
+        self.at(second, Event::Replica(node, replica))
+    }
+
     /// The truth of the second that starts at `second`.
     fn truth(&self, second: u64) -> Cluster {
-        let (mut replay, now) = (Replay::default(), Duration::from_secs(second));
+        let (mut replay, now) = (Replay::new(Step::Node), Duration::from_secs(second));
         for entry in self.0.iter().filter(|entry| entry.at <= now) {
             replay.advance(entry.at);
             replay.truth.apply(&entry.event);
         }
         replay.advance(now);
-        replay.truth.until(now + TICK)
+        replay.truth.until(now + TICK, Step::Node)
     }
 
     fn check(&self) -> (Vec<Rule>, Tally) {
-        let (violations, checker) = check(&self.0, Duration::from_mins(5), Leases::Default);
-        let tally = checker.tally().clone();
-        (
-            violations
-                .iter()
-                .map(|(_, violation)| violation.rule)
-                .collect(),
-            tally,
-        )
+        self.check_step(Step::Node)
+    }
+
+    fn check_step(&self, step: Step) -> (Vec<Rule>, Tally) {
+        let checked = check(&self.0, Duration::from_mins(5), Leases::Default, step);
+        let violations = checked.violations.iter();
+        let rules = violations.map(|(_, violation)| violation.rule).collect();
+        (rules, checked.checker.tally().clone())
     }
 }
 
@@ -201,7 +204,7 @@ fn a_webhook_excuses_a_false_mark_only_if_it_is_down_for_50_s_with_leases_off() 
             .fault(webhook, WORKER, 10, 100)
             .fault(Kind::PeersBlocked, WORKER, 20, 100)
             .unknown(marked_at, WORKER, "Any");
-        let (violations, _) = check(&script.0, Duration::from_mins(2), leases);
+        let violations = check(&script.0, Duration::from_mins(2), leases, Step::Node).violations;
         assert_eq!(violations.is_empty(), is_excused, "{webhook}, {leases:?}");
     }
 }
@@ -215,4 +218,48 @@ fn an_early_mark_is_hasty_only_if_the_host_answers() {
         let expected = Vec::from_iter((!is_silent).then_some(Rule::NotHasty));
         assert_eq!(rules, expected, "{kind}");
     }
+}
+
+#[test]
+fn a_silent_hosts_replica_may_be_marked_at_once_and_its_node_only_after_the_delay() {
+    let script = |node_marked_at| {
+        Script::new()
+            .fault(Kind::Power, WORKER, 20, 200)
+            .replica(23, WORKER, Replica::Marked)
+            .unknown(node_marked_at, WORKER, "Any")
+    };
+    let (rules, tally) = script(60).check_step(Step::Replica);
+    assert_eq!((rules, tally.not_wrong.held), (vec![], 1));
+    assert_eq!(script(60).check().0, []);
+    assert_eq!(script(50).check().0, [Rule::NotHasty]);
+}
+
+#[test]
+fn the_mark_of_a_replica_is_held_to_the_three_rules() {
+    for (kind, marked_at, replica, expected) in [
+        (
+            Kind::PeersBlocked,
+            23,
+            Replica::Marked,
+            Some(Rule::NotWrong),
+        ),
+        (Kind::PeersBlocked, 23, Replica::NotReady, None),
+        (Kind::KubeletHung, 68, Replica::Marked, Some(Rule::NotHasty)),
+        (Kind::KubeletHung, 104, Replica::Marked, None),
+        (Kind::Power, 107, Replica::Marked, Some(Rule::NotLater)),
+    ] {
+        let script = Script::new().fault(kind, WORKER, 20, 200);
+        let script = script.replica(marked_at, WORKER, replica);
+        let (rules, _) = script.check_step(Step::Replica);
+        assert_eq!(rules, Vec::from_iter(expected), "{kind} at {marked_at}");
+    }
+}
+
+#[test]
+fn a_replica_may_follow_a_node_that_kubernetes_has_marked() {
+    let script = Script::new()
+        .fault(Kind::KubeletHung, WORKER, 20, 200)
+        .unknown(62, WORKER, KUBERNETES_REASON)
+        .replica(63, WORKER, Replica::Marked);
+    assert_eq!(script.check_step(Step::Replica).0, []);
 }
