@@ -20,5 +20,6 @@ pub use power_loss::{PowerLoss, median};
 pub use release::Release;
 pub use webhook::{Webhook, WebhookFault};
 pub use world::{
-    MESH_PORTS, Mode, NAMESPACE, SOON, Setup, World, is_ready, is_write, ready_of, stable_fields,
+    MESH_PORTS, Mark, Marked, Mode, NAMESPACE, SOON, Setup, World, is_ready, is_write, ready_of,
+    stable_fields,
 };

@@ -1,35 +1,43 @@
-//! Counts swimlet's marks of each Node since a given time, from the audit log.
+//! Counts swimlet's marks of each node and its pods since a given time, from the audit log.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swimlet_rig::consistently;
 
-use crate::world::World;
+use crate::world::{Marked, World};
 
-/// The number of successful writes to each Node before a scenario began.
+type Counts = BTreeMap<(String, Marked), usize>;
+
+/// The number of marks on each node before a scenario began.
 pub struct MarkCounter {
-    before: BTreeMap<String, usize>,
+    before: Counts,
 }
 
 impl MarkCounter {
     /// Records the current counts as the baseline.
     pub fn start(world: &World) -> Self {
         Self {
-            before: writes_by_node(world),
+            before: count(world),
         }
     }
 
-    /// Fails if a Node was marked more often since the baseline than `allowed` permits. The limit for a Node that is
-    /// not listed is 0.
+    /// Fails if swimlet has taken either step on a node that is not listed, or has marked a listed Node or one
+    /// of its pods more often than `allowed` permits. A limit of 0 permits one first step, and no second.
     pub fn assert_at_most(&self, world: &World, allowed: &[(&str, usize)]) {
-        for (name, all) in writes_by_node(world) {
-            let most = allowed.iter().find(|(of, _)| *of == name);
-            let most = most.map_or(0, |(_, most)| *most);
-            let writes = all - self.before.get(&name).copied().unwrap_or_default();
+        for (key, all) in count(world) {
+            let marks = all - self.before.get(&key).copied().unwrap_or_default();
+            let (node, what) = key;
+            let listed = allowed.iter().find(|(of, _)| *of == node);
+            let most = listed.map_or(0, |(_, most)| match what {
+                Marked::Node => *most,
+                Marked::Pod(_) => (*most).max(1),
+                // Each new leader reports the first step again.
+                Marked::Event => usize::MAX,
+            });
             assert!(
-                writes <= most,
-                "{name} was marked {writes} times, expected at most {most}"
+                marks <= most,
+                "{node} was marked {marks} times ({what:?}), expected at most {most}"
             );
         }
     }
@@ -51,12 +59,10 @@ impl MarkCounter {
     }
 }
 
-fn writes_by_node(world: &World) -> BTreeMap<String, usize> {
-    let mut writes = BTreeMap::new();
-    for write in world.node_and_pod_writes() {
-        if write.resource == "nodes" && write.code == 200 {
-            *writes.entry(write.name).or_default() += 1;
-        }
+fn count(world: &World) -> Counts {
+    let mut counts = Counts::new();
+    for mark in world.marks() {
+        *counts.entry((mark.node, mark.what)).or_default() += 1;
     }
-    writes
+    counts
 }

@@ -12,15 +12,15 @@ use k8s_openapi::api::events::v1::Event;
 use kube::api::{Api, ListParams};
 use kube::{Client, ResourceExt};
 use swimlet_protocol::Role;
-use swimlet_rig::{
-    AuditEvent, ControlPlane, Host, Node, User, consistently, eventually, http_get, metric,
-};
+use swimlet_rig::{AuditEvent, ControlPlane, Host, Node, User, eventually, http_get, metric};
 
 mod install;
+mod marks;
 mod members;
 mod workloads;
 
 pub use install::{Mode, Setup};
+pub use marks::{Mark, Marked};
 pub use workloads::is_ready;
 
 /// A generous deadline: the machine that runs this is shared.
@@ -231,32 +231,6 @@ impl World {
         .unwrap()
     }
 
-    /// Waits until swimlet has marked the node `Ready=Unknown`.
-    pub async fn wait_marked(&self, name: &str) -> NodeCondition {
-        self.wait_ready(name, "Unknown", Some("NodeUnreachableFromPeers"))
-            .await
-    }
-
-    /// Fails if swimlet writes any Node's or Pod's status within `duration`.
-    pub async fn assert_no_writes_for(&self, duration: Duration) {
-        let before = self.node_and_pod_writes().len();
-        consistently(duration, "no write to nodes and pods", async || {
-            Ok(self.node_and_pod_writes().len() == before)
-        })
-        .await
-        .unwrap();
-    }
-
-    /// Every write of swimlet to Nodes and Pods in the audit log, except heartbeat requests.
-    pub fn node_and_pod_writes(&self) -> Vec<AuditEvent> {
-        self.swimlet_requests(|event| {
-            ["nodes", "pods"].contains(&event.resource.as_str())
-                && is_write(event)
-                && !is_heartbeat_request(event)
-                && !is_node_request(event)
-        })
-    }
-
     /// Every heartbeat request through a Node in the audit log, including failed ones.
     pub fn node_requests(&self) -> Vec<AuditEvent> {
         self.swimlet_requests(is_node_request)
@@ -278,18 +252,14 @@ impl World {
 
     /// The pods in which swimlet has set the Ready condition to `status` since then, by its accepted patches.
     pub fn pods_set_to(&self, status: &str, since: Timestamp) -> BTreeSet<String> {
-        let patches = self.swimlet_requests(|event| {
-            let request = event.request.as_ref().unwrap_or(&serde_json::Value::Null);
-            (event.resource == "pods" && event.subresource == "status" && event.code == 200)
-                && request["status"]["conditions"][0]["status"] == status
-                && event.received > since
-        });
+        let patches = self
+            .swimlet_requests(|event| marks::sets_ready(event, status) && event.received > since);
         patches.into_iter().map(|patch| patch.name).collect()
     }
 
     /// Successful writes of swimlet to one Node's status.
     pub fn status_writes_to(&self, name: &str) -> usize {
-        let ours = self.node_and_pod_writes().into_iter();
+        let ours = self.marking_writes().into_iter();
         ours.filter(|e| e.resource == "nodes" && e.name == name && e.code == 200)
             .count()
     }

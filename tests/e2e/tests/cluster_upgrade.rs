@@ -68,8 +68,7 @@ async fn upgrade_during_failures(world: &World, former: &Release, upgrade: impl 
         certificate_authority(world).await,
         MarkCounter::start(world),
     );
-    world.cut_power(&down);
-    world.wait_marked(down.name()).await;
+    world.crash_until_marked(&down).await;
 
     upgrade().await;
     // The node that is down stops the agents' rollout. This keeps both versions in the mesh after its return.
@@ -113,7 +112,8 @@ async fn upgrade_during_failures(world: &World, former: &Release, upgrade: impl 
     );
     assert_eq!(certificate_authority(world).await, ca);
     world.assert_no_member_crashed().await;
-    marks.assert_at_most(world, &[(down.name(), 1), (failing.name(), 1)]);
+    let allowed = [(down.name(), 1), (paused.name(), 0), (failing.name(), 1)];
+    marks.assert_at_most(world, &allowed);
 }
 
 async fn only_the_replica_leaves_in_a_pause(world: &World, node: &Node) {
@@ -133,6 +133,7 @@ async fn only_the_replica_leaves_in_a_pause(world: &World, node: &Node) {
 }
 
 async fn the_node_is_marked_after_the_default_delay(world: &World, node: &Node) {
+    world.wait_fresh_lease(node).await;
     let (requests, began) = (world.heartbeat_requests_to(node).await, Instant::now());
     world.cut_power(node);
     world.wait_endpoint(node, false).await;

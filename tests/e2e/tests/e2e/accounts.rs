@@ -55,6 +55,7 @@ pub(crate) async fn four_incidents(world: World) -> World {
 }
 
 async fn crash_and_change_of_leader(world: &World, surfaces: &mut Surfaces<'_>) -> Value {
+    world.wait_fresh_lease(&world.victim(0)).await;
     let outage = Outage::begin(world.victim(0), "Unreachable", "silent");
     let (node, name) = (&outage.node, outage.node.name());
     world.cut_power(node);

@@ -88,7 +88,7 @@ pub(crate) async fn leaders_node_crashes(world: World) -> World {
 /// Fails if swimlet has marked any other Node.
 fn assert_only_marked(world: &World, names: &[&str]) {
     for write in world
-        .node_and_pod_writes()
+        .marking_writes()
         .into_iter()
         .filter(|write| write.resource == "nodes")
     {

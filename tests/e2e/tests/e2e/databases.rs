@@ -59,7 +59,7 @@ pub(crate) async fn unplugged(world: World) -> World {
     trial.affected.assert_working().await;
     trial.assert_nothing_closed().await;
     world.wait_healthy().await;
-    marks.assert_at_most(&world, &[]);
+    marks.assert_at_most(&world, &[(node.name(), 0)]);
     assert!(left <= ENDPOINT_REMOVED_BY, "{left:?}");
     world
 }

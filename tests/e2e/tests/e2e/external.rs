@@ -120,7 +120,7 @@ async fn crash(world: &World, node: &Node, step: &str) {
 /// so that only the controller manager can have marked the pod. Returns an error unless `doctor` failed
 /// and named the node, so that a wrong text does not hide the results of the later steps.
 async fn crash_without_a_detector(world: &World, node: &Node) -> Result<()> {
-    let (name, writes) = (node.name(), world.node_and_pod_writes().len());
+    let (name, writes) = (node.name(), world.marking_writes().len());
     let events = not_ready_events(world, node).await.unwrap();
     world.cut_power(node);
     let is_ready = async || Ok(world.ready_condition(name).await?.status == "True");
@@ -154,7 +154,7 @@ async fn crash_without_a_detector(world: &World, node: &Node) -> Result<()> {
     world.kubectl(&patch).await;
     fail_over_and_recover(world, node).await;
     assert_one_more_event(world, node, events).await;
-    assert_eq!(world.node_and_pod_writes().len(), writes);
+    assert_eq!(world.marking_writes().len(), writes);
     doctor
 }
 

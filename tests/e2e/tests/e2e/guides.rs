@@ -195,6 +195,7 @@ impl<'a> Operator<'a> {
         let mut page = Vec::new();
         while let Some(line) = lines.next_line().await.unwrap() {
             if line.starts_with("Cut the power of") {
+                world.wait_fresh_lease(&node).await;
                 world.cut_power(&node);
             }
             page.push(line);
@@ -225,8 +226,7 @@ impl<'a> Operator<'a> {
         let left = Vec::from_iter(objects.lines().filter(|name| name.contains("swimlet")));
         assert_eq!(left, [""; 0]);
         let spare = self.world.victim(0);
-        let drills = usize::from(has_helm);
-        self.marks
-            .assert_at_most(self.world, &[(spare.name(), drills)]);
+        let drilled = has_helm.then_some((spare.name(), 1));
+        self.marks.assert_at_most(self.world, drilled.as_slice());
     }
 }

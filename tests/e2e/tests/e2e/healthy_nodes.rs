@@ -91,7 +91,7 @@ pub(crate) async fn unprivileged(world: World) -> World {
 /// Scenario 13: an agent restarts gracefully, then is killed and stays down. Its node stays healthy.
 pub(crate) async fn agent_restart(world: World) -> World {
     let node = world.victim(0);
-    let before = world.node_and_pod_writes().len();
+    let before = world.marking_writes().len();
     assert_eq!(world.stop_member(Role::Agent, &node).await, 0, "exit code");
     world.start_member(Role::Agent, &node).await;
     world.wait_healthy().await;
@@ -108,7 +108,7 @@ pub(crate) async fn agent_restart(world: World) -> World {
     );
     world.start_member(Role::Agent, &node).await;
     world.wait_healthy().await;
-    assert_eq!(world.node_and_pod_writes().len(), before);
+    assert_eq!(world.marking_writes().len(), before);
     world
 }
 
@@ -116,12 +116,12 @@ pub(crate) async fn agent_restart(world: World) -> World {
 /// that it is alive.
 pub(crate) async fn agent_and_kubelet_restart(world: World) -> World {
     let node = world.victim(1);
-    let before = world.node_and_pod_writes().len();
+    let before = world.marking_writes().len();
     node.kubelet().kill().unwrap();
     world.signal(Role::Agent, &node, Signal::KILL);
     world.assert_no_writes_for(LONGER_THAN_A_DETECTION).await;
     node.restart_kubelet().unwrap();
     world.wait_healthy().await;
-    assert_eq!(world.node_and_pod_writes().len(), before);
+    assert_eq!(world.marking_writes().len(), before);
     world
 }

@@ -187,12 +187,18 @@ impl Run {
     /// Every mark was of a node without power.
     fn finish(self) -> World {
         let mut marks = all_marks(&self.world);
+        let mut own_marks = self.world.marks();
         for (node, away) in &self.crashes {
             let before = marks.len();
             marks.retain(|mark| mark.name != *node || !away.contains(&mark.received));
             assert!(marks.len() < before, "the audit log has no mark of {node}");
+            own_marks.retain(|mark| mark.node != *node || !away.contains(&mark.at));
         }
         assert!(marks.is_empty(), "live nodes were marked: {marks:?}");
+        assert!(
+            own_marks.is_empty(),
+            "live nodes were marked: {own_marks:?}"
+        );
         assert!(self.failures.is_empty(), "{}", self.failures.join("\n"));
         self.world
     }

@@ -21,7 +21,10 @@ use tokio::time::Instant;
 use crate::leases_off;
 use crate::node_requests::requests_through_node;
 use crate::plugin::run_as_admin;
-use crate::proof::{create, occupy_priority_level, time_to_mark, wait_all_passing, while_running};
+use crate::proof::{
+    assert_no_early_first_step, create, occupy_priority_level, time_to_mark, wait_all_passing,
+    while_running,
+};
 
 /// The kubelet's 50 s, and the time to notice its failure.
 const AFTER_GRACE_PERIOD: Range<Duration> = Duration::from_secs(50)..Duration::from_secs(70);
@@ -172,6 +175,7 @@ async fn assert_marked_after_grace_period(
     for (node, (ready, took)) in nodes.iter().zip(join_all(marks).await) {
         assert_eq!(ready.reason.as_deref(), Some("KubeletUnresponsive"));
         assert!(AFTER_GRACE_PERIOD.contains(&took), "{took:?}");
+        assert_no_early_first_step(world, node, began);
         world.wait_endpoint(node, false).await;
     }
 }

@@ -90,6 +90,7 @@ async fn assert_marked_after_default_grace_period(
     assert_eq!(found.as_deref(), Some(reason), "{}", node.name());
     let after = began.elapsed();
     assert!(after >= DEFAULT_GRACE_PERIOD, "{reason} after {after:?}");
+    crate::proof::assert_no_early_first_step(world, node, began);
 }
 
 /// Three nodes that opt out of an agent, and whose Leases are slower than the grace period allows.
@@ -110,7 +111,7 @@ pub(crate) async fn unsafe_leases_are_reported(world: World) -> World {
     let event = world.wait_event("Lease", "swimlet-aggregator", "UnsafeLeases");
     let note = event.await.note.unwrap_or_default();
     assert!(note.contains("--node-monitor-grace-period"), "{note}");
-    let writes = world.node_and_pod_writes();
+    let writes = world.marking_writes();
     assert!(writes.is_empty(), "swimlet wrote: {writes:?}");
     world
 }

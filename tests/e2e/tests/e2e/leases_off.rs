@@ -122,7 +122,7 @@ pub(crate) async fn soak(world: World) -> World {
         sleep(CHECK_EVERY).await;
         assert_eq!(conditions().await, at_start, "a Ready condition changed");
         assert_eq!(
-            world.node_and_pod_writes().len(),
+            world.marking_writes().len(),
             0,
             "swimlet marked a node or a pod"
         );

@@ -34,7 +34,7 @@ pub(crate) async fn pause(world: World) -> World {
         .await;
     assert_eq!(event.type_.as_deref(), Some("Warning"));
     world.wait_healthy().await;
-    marks.assert_at_most(&world, &[]);
+    marks.assert_at_most(&world, &[(node.name(), 0)]);
     world
 }
 
@@ -50,7 +50,7 @@ pub(crate) async fn crash(world: World) -> World {
     world.wait_endpoint(&node, false).await;
     let left = crashed.elapsed();
     assert_eq!(world.pods_set_to("False", since), only_replica(&node));
-    marks.assert_at_most(&world, &[]);
+    marks.assert_at_most(&world, &[(node.name(), 0)]);
 
     world.wait_marked(node.name()).await;
     let marked = crashed.elapsed();

@@ -37,7 +37,7 @@ pub(crate) async fn worker_crashes(world: World) -> World {
     // Kubernetes marks it much later, with its own reason.
     let ready = world.wait_ready(&name, "Unknown", None).await;
     assert_eq!(ready.reason.as_deref(), Some("NodeStatusUnknown"));
-    let writes = world.node_and_pod_writes();
+    let writes = world.marking_writes();
     assert!(writes.is_empty(), "observe mode wrote: {writes:?}");
     // They are on by default, so that observe mode reports what enforce mode would do.
     assert!(world.heartbeat_requests_to(&node).await > 0);

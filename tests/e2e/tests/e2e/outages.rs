@@ -63,7 +63,7 @@ pub(crate) async fn crash_with_control_plane_outage(mut world: World, kind: Outa
 
     world.reconnect().await;
     world.wait_marked(node.name()).await;
-    let writes = world.node_and_pod_writes().into_iter();
+    let writes = world.marking_writes().into_iter();
     let mut marks = writes.filter(|write| write.name == node.name() && write.code == 200);
     let marked = marks.next_back().unwrap().received;
     let took = marked.duration_since(returned).as_secs_f64();

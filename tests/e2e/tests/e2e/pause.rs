@@ -35,7 +35,7 @@ pub(crate) async fn pending_pods(world: World) -> World {
     world.wait_endpoint(first, false).await;
     wait_pending_nodes(&world, 1).await;
     assert!(world.is_web_pod_ready(second).await.unwrap());
-    let writes = world.node_and_pod_writes();
+    let writes = world.marking_writes();
     assert!(writes.is_empty(), "marked during a pause: {writes:?}");
 
     annotate_lease(&world, "swimlet.dev/pause-").await;

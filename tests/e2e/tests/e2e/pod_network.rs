@@ -52,7 +52,7 @@ pub(crate) async fn never_worked(world: World) -> World {
 
 pub(crate) async fn forwarding_off(world: World) -> World {
     let node = world.victim(1);
-    let before = world.node_and_pod_writes().len();
+    let before = world.marking_writes().len();
     set_forwarding(&node, false);
     wait_condition(&world, &node, "True", "Unreachable").await;
     world.wait_event("Node", node.name(), CONDITION).await;
@@ -65,7 +65,7 @@ pub(crate) async fn forwarding_off(world: World) -> World {
     set_forwarding(&node, true);
     wait_condition(&world, &node, "False", "Healthy").await;
     // The two patches of the condition are all that swimlet wrote.
-    assert_eq!(world.node_and_pod_writes().len() - before, 2);
+    assert_eq!(world.marking_writes().len() - before, 2);
     assert_eq!(world.status_writes_to(node.name()), 2);
     assert_eq!(
         world.ready_condition(node.name()).await.unwrap().status,
@@ -76,13 +76,13 @@ pub(crate) async fn forwarding_off(world: World) -> World {
 
 pub(crate) async fn missing_route(world: World) -> World {
     let (from, to) = (world.victim(2), world.victim(1));
-    let before = world.node_and_pod_writes().len();
+    let before = world.marking_writes().len();
     let route = format!("{} via {}", pod_subnet(to.address()), to.address());
     run(&from, &format!("ip route delete {route}"));
     wait_single_finding(&world, "NoDirectPath", &[&from, &to]).await;
     run(&from, &format!("ip route add {route}"));
     wait_findings(&world, &json!([])).await;
-    assert_eq!(world.node_and_pod_writes().len(), before);
+    assert_eq!(world.marking_writes().len(), before);
     world
 }
 

@@ -4,6 +4,7 @@
 use std::process::Stdio;
 use std::time::Duration;
 
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::NodeCondition;
 use kube::ResourceExt;
 use serde_json::{Value, json};
@@ -135,8 +136,17 @@ async fn assert_marked_after_grace_period(
     let before = world.status_writes_to(node.name());
     let (ready, took) = time_to_mark(world, node, began, after).await;
     assert!(took >= Duration::from_secs(50), "{ready:?} after {took:?}");
+    assert_no_early_first_step(world, node, began);
     assert_eq!(world.status_writes_to(node.name()), before + 1);
     ready
+}
+
+/// The replicas of a host that answers also get Kubernetes' 50 s.
+pub(crate) fn assert_no_early_first_step(world: &World, node: &Node, began: Instant) {
+    /// A probe that was under way dates the failure a little earlier.
+    const MARKED_FROM: Duration = Duration::from_millis(49_500);
+    let first = world.time_to_first_mark(node, Timestamp::now() - began.elapsed());
+    assert!(first >= Some(MARKED_FROM), "{}: {first:?}", node.name());
 }
 
 /// Waits until the Node is Unknown, and returns its condition and the time since `began`.

@@ -19,7 +19,7 @@ const REFUSED: &str = "swimlet_transport_total{what=\"enrolments_refused\"}";
 pub(crate) async fn node_deleted_and_recreated(world: World) -> World {
     let node = world.victim(0);
     let name = node.name();
-    let before = world.node_and_pod_writes().len();
+    let before = world.marking_writes().len();
     let (closed, refused) = (
         world.metric_sum(CLOSED).await,
         world.metric_sum(REFUSED).await,
@@ -57,6 +57,6 @@ pub(crate) async fn node_deleted_and_recreated(world: World) -> World {
     .await
     .unwrap();
     world.wait_healthy().await;
-    assert_eq!(world.node_and_pod_writes().len(), before);
+    assert_eq!(world.marking_writes().len(), before);
     world
 }

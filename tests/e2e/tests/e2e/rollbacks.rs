@@ -138,7 +138,7 @@ pub(crate) async fn to_observe(world: World) -> World {
     );
 
     // Observe mode sends heartbeat requests too.
-    let writes = || world.node_and_pod_writes().len();
+    let writes = || world.marking_writes().len();
     wait_output(&world, &["status"], "Mode observe").await;
     let (written, victim) = (writes(), world.victim(0));
     victim.link_down().unwrap();

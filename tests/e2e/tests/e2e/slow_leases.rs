@@ -9,7 +9,7 @@ use k8s_openapi::api::admissionregistration::v1::{
 };
 use kube::api::{Api, DeleteParams, PostParams};
 use serde_json::{from_value, json};
-use swimlet_e2e::{Mode, SOON, Setup, World};
+use swimlet_e2e::{MarkCounter, Mode, SOON, Setup, World};
 use swimlet_rig::{AuditEvent, Component, DeadConnections, NodeSpec, Signal, User, eventually};
 use tokio::time::sleep;
 
@@ -36,6 +36,7 @@ pub(crate) async fn cluster() -> World {
 pub(crate) async fn disruptions(world: World) -> World {
     let [restarted, target, control] = [1, 2, 3].map(|index| &world.nodes[index]);
     let (target, control) = (target.name(), control.name());
+    let swimlets_marks = MarkCounter::start(&world);
     // All of this node's renewals fail. Its mark shows that Kubernetes acts, and that the test sees it.
     reject_renewals(
         &world,
@@ -80,6 +81,7 @@ pub(crate) async fn disruptions(world: World) -> World {
         let is_by_kubernetes = mark.user.ends_with(":node-controller");
         assert!(mark.name == control && is_by_kubernetes, "{mark:?}");
     }
+    swimlets_marks.assert_at_most(&world, &[(control, 0)]);
     world
 }
 

@@ -62,7 +62,7 @@ pub(crate) async fn down_and_worker_loses_peers(world: World) -> World {
 /// Closes swimlet's ports and the kubelet's for a while. Returns the heartbeat requests to the node.
 async fn assert_not_marked_without_peers(world: &World, node: &Node) -> Vec<AuditEvent> {
     let pod = world.pod(Role::Agent, node).await.unwrap().name_any();
-    let writes = world.node_and_pod_writes().len();
+    let writes = world.marking_writes().len();
     node.reserve_cpu().unwrap();
     // This is the worst moment, because the next renewal comes long after the failure threshold.
     wait_for_renewal(world, node).await;
@@ -80,7 +80,7 @@ async fn assert_not_marked_without_peers(world: &World, node: &Node) -> Vec<Audi
         eprintln!("{name} was asked after {after:.1} s: {code} in {took:.1?}");
     }
     assert_eq!(
-        world.node_and_pod_writes().len(),
+        world.marking_writes().len(),
         writes,
         "a live node was marked"
     );
@@ -97,7 +97,7 @@ async fn assert_not_marked_without_peers(world: &World, node: &Node) -> Vec<Audi
     world.wait_healthy().await;
     node.release_cpu().unwrap();
     assert_eq!(
-        world.node_and_pod_writes().len(),
+        world.marking_writes().len(),
         writes,
         "a live node was marked"
     );

@@ -240,7 +240,7 @@ fn slowest(clients: &[Client], time: impl Fn(&Client) -> Option<Duration>) -> (D
 }
 
 fn time_until_mark(world: &World, node: &Node, crashed: Timestamp) -> Duration {
-    let mut writes = world.node_and_pod_writes().into_iter();
+    let mut writes = world.marking_writes().into_iter();
     let mark = writes.rfind(|write| write.name == node.name() && write.code == 200);
     mark.unwrap()
         .received

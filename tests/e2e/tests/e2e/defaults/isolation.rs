@@ -45,7 +45,7 @@ pub(crate) async fn ten_trials(world: World) -> World {
         let deletion = DeleteParams::default();
         pods.delete_collection(&deletion, &of_trial).await.unwrap();
     }
-    let writes = world.node_and_pod_writes();
+    let writes = world.marking_writes();
     assert!(writes.is_empty(), "{writes:?}");
     world
 }

@@ -46,7 +46,8 @@ pub(crate) async fn do_no_damage(world: World) -> World {
         returns.push(trial.returned);
     }
     let delay_left = MARKED_BY.saturating_sub(began.elapsed());
-    marks.assert_at_most_for(&world, delay_left, &[]).await;
+    let paused = Vec::from_iter(world.workers().iter().map(|node| (node.name(), 0)));
+    marks.assert_at_most_for(&world, delay_left, &paused).await;
     let longest_paused = &world.workers()[PAUSES_S.len() - 1];
     let mut after = state_once_ready(&world, longest_paused, &before).await;
     // Only its kubelet can have changed it, since swimlet has marked no Node.

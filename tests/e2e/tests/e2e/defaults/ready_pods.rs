@@ -57,10 +57,10 @@ pub(crate) async fn writes_are_paused(world: World) -> World {
     let node = world.victim(2);
     pause(&world, &node, PAUSE, async || ()).await;
     annotate_lease(&world, "swimlet.dev/pause=test").await;
-    let writes = world.node_and_pod_writes().len();
+    let writes = world.marking_writes().len();
     world.cut_power(&node);
     assert_marked_within(&world, &node, KUBERNETES_MARKS_BY, "paused writes").await;
-    assert_eq!(world.node_and_pod_writes().len(), writes);
+    assert_eq!(world.marking_writes().len(), writes);
     world
 }
 
