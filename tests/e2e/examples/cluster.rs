@@ -64,7 +64,7 @@ async fn inject_faults(arguments: &[String]) -> Result<ExitCode> {
 
 async fn playground(mode: Mode) -> Result<()> {
     println!("Starting six nodes, three of them with the control plane, and installing swimlet.");
-    let world = World::start(Setup::new(6, 3).with_default_delay(), mode).await;
+    let world = World::start(Setup::new(6, 3), mode).await;
     world.deploy_web_servers(&world.nodes).await;
     let kubeconfig = world.control_plane.kubeconfig(&User::Admin).await?;
     println!(

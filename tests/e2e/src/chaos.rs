@@ -90,7 +90,7 @@ pub async fn run(options: Options) -> Report {
 
 /// A managed control plane. The nodes count from 0, as they do in the checker's messages.
 fn setup(leases: Leases) -> Setup {
-    let mut setup = Setup::new(NODES, 0).with_default_delay();
+    let mut setup = Setup::new(NODES, 0);
     for (index, node) in setup.nodes.iter_mut().enumerate() {
         node.name = node_name(index);
     }

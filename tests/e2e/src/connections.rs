@@ -25,6 +25,9 @@ pub struct Workload {
     /// On each client node, one pod with its own network and one on the host network.
     pub clients: Vec<App>,
     protocols: &'static [Protocol],
+    /// Whether a trial's victim is annotated to leave in the first step. Otherwise it waits for its Node, unless
+    /// it is a [replica](Self::replicate).
+    pub leaves_early: bool,
 }
 
 impl Workload {
@@ -45,6 +48,7 @@ impl Workload {
             survivor,
             clients,
             protocols,
+            leaves_early: false,
         }
     }
 

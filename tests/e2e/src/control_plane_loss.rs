@@ -81,7 +81,9 @@ pub struct Loss {
     pub leads: Leads,
     /// When the API showed the failure.
     pub marks: Marks,
-    /// The live nodes whose Node, pod or endpoint was not ready at some time.
+    /// When the Node was not Ready.
+    pub node_marked: Duration,
+    /// The live nodes whose Node, pod or endpoint was not ready at some time before the clients had recovered.
     pub affected_survivors: Vec<String>,
     /// When the last failed request to the Service was sent.
     pub last_failure: Duration,
@@ -94,13 +96,14 @@ impl fmt::Display for Loss {
         let Self {
             leads,
             marks,
+            node_marked,
             last_failure,
             affected_survivors,
             ..
         } = self;
         write!(
             out,
-            "{leads:?}: {marks:.1?}, last failed request {last_failure:.1?}"
+            "{leads:?}: {marks:.1?}, Node {node_marked:.1?}, last failed request {last_failure:.1?}"
         )?;
         for Recovery { watch, kept_lease } in &self.controllers {
             write!(out, ", watch {watch:.1?} (kept its Lease: {kept_lease})")?;
@@ -171,10 +174,12 @@ impl Series {
             None => Vec::new(),
         };
         drop(clock);
+        let affected_survivors = history.affected(&survivors);
         Loss {
             leads,
             marks,
-            affected_survivors: history.affected(&survivors),
+            node_marked: history.wait_node_mark(&victim, cut).await,
+            affected_survivors,
             last_failure: last_failure - cut,
             controllers,
         }

@@ -40,7 +40,6 @@ pub struct World {
     pub client: Client,
     /// The nodes that are expected to run an agent.
     pub nodes: Vec<Node>,
-    mark_delay: install::MarkDelay,
 }
 
 /// Lets tests call the cluster's methods, such as `kubectl`, on the world.
@@ -299,11 +298,14 @@ impl World {
         node.cut_power().unwrap();
     }
 
-    /// Boots the node again, and waits until it is back in the mesh.
+    /// Boots the node again, and waits until it is back in the mesh, and its web server, if any, in the Service.
     pub async fn power_on_and_rejoin(&self, node: &Node) {
         node.power_on().unwrap();
         self.wait_ready(node.name(), "True", None).await;
         self.wait_healthy().await;
+        if self.has_web_pod(node).await {
+            self.wait_endpoint(node, true).await;
+        }
     }
 
     /// Cuts `nodes` off from all other nodes while `test` runs, and then waits for the mesh to recover.

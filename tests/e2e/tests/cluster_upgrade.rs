@@ -53,8 +53,7 @@ async fn a_release_is_upgraded_with_kustomize() {
 }
 
 async fn cluster() -> World {
-    let setup = Setup::new(6, 3).with_keyed_toleration();
-    World::without_swimlet(setup.with_default_delay()).await
+    World::without_swimlet(Setup::new(6, 3).with_keyed_toleration()).await
 }
 
 /// One worker is down when the upgrade begins. While both versions run, the second pauses and the third fails.

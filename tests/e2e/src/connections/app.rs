@@ -113,8 +113,19 @@ impl App {
     }
 
     pub(super) async fn label(&self, world: &World, labels: &Value) {
+        self.patch_metadata(world, json!({ "labels": labels }))
+            .await;
+    }
+
+    pub(super) async fn set_leaves_early(&self, world: &World, leaves_early: bool) {
+        let annotations = json!({ "swimlet.dev/wait-for-node": leaves_early.then_some("false") });
+        self.patch_metadata(world, json!({ "annotations": annotations }))
+            .await;
+    }
+
+    async fn patch_metadata(&self, world: &World, metadata: Value) {
         let pods = Api::<Pod>::namespaced(world.client.clone(), "default");
-        let patch = Patch::Merge(json!({ "metadata": { "labels": labels } }));
+        let patch = Patch::Merge(json!({ "metadata": metadata }));
         pods.patch(&self.name, &PatchParams::default(), &patch)
             .await
             .unwrap();

@@ -66,6 +66,7 @@ impl Workload {
             .unwrap();
         let victim = App::server(world, victim, self.protocols).await;
         victim.label(world, &labels).await;
+        victim.set_leaves_early(world, self.leaves_early).await;
 
         let spec = json!({ "type": "NodePort", "ipFamilyPolicy": "PreferDualStack" });
         let service = self.create_service(world, &name, &labels, spec).await;

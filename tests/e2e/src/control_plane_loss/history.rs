@@ -4,7 +4,6 @@ use std::fmt::Debug;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use anyhow::Context;
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::{Node as ApiNode, Pod};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -39,9 +38,7 @@ struct Sighting {
 /// How long after a failure every watched API server showed it.
 #[derive(Clone, Copy, Debug)]
 pub struct Marks {
-    /// The Node was not Ready.
-    pub node: Duration,
-    /// Its pod was not Ready.
+    /// The node's pod was not Ready.
     pub pod: Duration,
     /// That pod's endpoint was neither ready nor serving.
     pub endpoint: Duration,
@@ -89,29 +86,34 @@ impl History {
         history
     }
 
-    /// Waits until the Node, the pod and the endpoint of `victim` are not ready.
+    /// Waits until the pod and the endpoint of `victim` are not ready.
     pub async fn wait_marks(&self, victim: &Node, failed: Instant) -> Marks {
-        let seen_by_all = |kind: Kind| {
+        Marks {
+            pod: self.wait_unready(Kind::Pod, victim).await - failed,
+            endpoint: self.wait_unready(Kind::Endpoint, victim).await - failed,
+        }
+    }
+
+    /// Waits until the Node is not Ready, and returns how long after the failure every API server showed that.
+    pub async fn wait_node_mark(&self, victim: &Node, failed: Instant) -> Duration {
+        self.wait_unready(Kind::Node, victim).await - failed
+    }
+
+    async fn wait_unready(&self, kind: Kind, victim: &Node) -> Instant {
+        let seen_by = |server| {
             let sightings = self.sightings.lock().unwrap();
-            let mut latest = Duration::ZERO;
-            for server in 0..self.servers {
-                let mark = sightings.iter().find(|seen| {
-                    (seen.server, seen.kind, seen.is_ready) == (server, kind, false)
-                        && seen.node == victim.name()
-                });
-                latest =
-                    latest.max(mark.with_context(|| format!("the {kind:?} is ready"))?.at - failed);
-            }
-            anyhow::Ok(latest)
+            let mark = sightings.iter().find(|seen| {
+                (seen.server, seen.kind, seen.is_ready) == (server, kind, false)
+                    && seen.node == victim.name()
+            });
+            mark.map(|seen| seen.at)
         };
-        let marks = async || {
-            Ok(Some(Marks {
-                node: seen_by_all(Kind::Node)?,
-                pod: seen_by_all(Kind::Pod)?,
-                endpoint: seen_by_all(Kind::Endpoint)?,
-            }))
+        let seen_by_all = async || {
+            let times: Option<Vec<_>> = (0..self.servers).map(seen_by).collect();
+            Ok(times.and_then(|times| times.into_iter().max()))
         };
-        eventually(2 * SOON, "the marks", marks).await.unwrap()
+        let what = format!("the mark of the {kind:?}");
+        eventually(2 * SOON, &what, seen_by_all).await.unwrap()
     }
 
     /// Those of `nodes` whose Node, pod or endpoint was ever not ready.

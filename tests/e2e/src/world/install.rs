@@ -26,14 +26,6 @@ pub enum Mode {
     Enforce,
 }
 
-/// The chart's `nodeMarkDelay`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum MarkDelay {
-    /// `0s`, so that a test of something else need not wait 40 s for each mark.
-    Zero,
-    Default,
-}
-
 /// A cluster to start.
 #[derive(Clone, Debug)]
 pub struct Setup {
@@ -43,12 +35,10 @@ pub struct Setup {
     pub nodes: Vec<NodeSpec>,
     /// How many of the first nodes run the control plane: 0 (a managed cluster), 1 or 3.
     pub control_plane_nodes: usize,
-    mark_delay: MarkDelay,
 }
 
 impl Setup {
-    /// `node-1` to `node-COUNT`, in three zones by turns, with Kubernetes' defaults. swimlet gets
-    /// `nodeMarkDelay=0s`.
+    /// `node-1` to `node-COUNT`, in three zones by turns, with Kubernetes' defaults.
     #[must_use]
     pub fn new(count: usize, control_plane_nodes: usize) -> Self {
         let spec = |index: usize| {
@@ -58,14 +48,12 @@ impl Setup {
             options: Options::namespaces(),
             nodes: (0..count).map(spec).collect(),
             control_plane_nodes,
-            mark_delay: MarkDelay::Zero,
         }
     }
 
-    /// The same with swimlet's default `nodeMarkDelay`: replicas are marked first, and the Node after 40 s.
+    /// The same. Every cluster has the chart's default `nodeMarkDelay`.
     #[must_use]
-    pub const fn with_default_delay(mut self) -> Self {
-        self.mark_delay = MarkDelay::Default;
+    pub const fn with_default_delay(self) -> Self {
         self
     }
 
@@ -95,11 +83,18 @@ impl Setup {
 }
 
 impl World {
-    /// Starts a cluster, installs the working tree, and waits for the mesh.
+    /// Starts a cluster, installs the working tree with the chart's default values, and waits for the mesh.
     pub async fn start(setup: Setup, mode: Mode) -> Self {
         let world = Self::without_swimlet(setup).await;
         world.install(Release::current(), mode).await;
         world.wait_healthy().await;
+        world
+    }
+
+    /// The same with a replica of the Service `web` on every node, so that the first step has a pod to mark.
+    pub async fn with_web_servers(setup: Setup, mode: Mode) -> Self {
+        let world = Self::start(setup, mode).await;
+        world.deploy_web_servers(&world.nodes).await;
         world
     }
 
@@ -119,7 +114,6 @@ impl World {
             nodes: control_plane.nodes(),
             control_plane,
             client,
-            mark_delay: setup.mark_delay,
         }
     }
 
@@ -137,9 +131,6 @@ impl World {
         let mut arguments: Vec<_> = release.install.iter().map(String::as_str).collect();
         if mode == Mode::Enforce {
             arguments.extend(["--set", "mode=enforce"]);
-        }
-        if self.mark_delay == MarkDelay::Zero {
-            arguments.push("--set=nodeMarkDelay=0s");
         }
         if let Some(file) = &release.prerequisite {
             let apply = ["apply", "-f", file.to_str().unwrap()];

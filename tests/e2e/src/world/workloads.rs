@@ -139,6 +139,15 @@ impl World {
         Ok(is_ready(&self.web_pods().get(&web_pod(node)).await?))
     }
 
+    pub(super) async fn has_web_pod(&self, node: &Node) -> bool {
+        let exists = async || {
+            Ok(Some(
+                self.web_pods().get_opt(&web_pod(node)).await?.is_some(),
+            ))
+        };
+        eventually(SOON, "the API server", exists).await.unwrap()
+    }
+
     fn web_pods(&self) -> Api<Pod> {
         Api::namespaced(self.client.clone(), "default")
     }

@@ -3,12 +3,13 @@
 use std::process::Command;
 use std::time::Duration;
 
+use jiff::Timestamp;
 use serde_json::json;
 use swimlet_e2e::{MarkCounter, SOON, World};
 use swimlet_protocol::Role;
 use swimlet_rig::{Node, eventually};
 
-/// Five detection times, and less than the 50 s after which any node without heartbeats is marked.
+/// Many times as long as a first step takes, and less than the 50 s after which any node without heartbeats is marked.
 const REJECTED_FOR: Duration = Duration::from_secs(25);
 
 fn ip(node: &Node, arguments: &str) {
@@ -23,6 +24,12 @@ async fn annotate_hold(world: &World, node: &Node, suffix: &str) {
     world.kubectl(&annotate).await;
 }
 
+async fn release_hold_until_marked(world: &World, node: &Node) {
+    let released = Timestamp::now();
+    annotate_hold(world, node, "-").await;
+    world.wait_replica_marked(node, released).await;
+}
+
 /// The node loses power first, because its kubelet would restore the InternalIP.
 pub(crate) async fn external_ip_only(world: World) -> World {
     let marks = MarkCounter::start(&world);
@@ -34,8 +41,7 @@ pub(crate) async fn external_ip_only(world: World) -> World {
     let status = ["--subresource=status", "--type=merge", "-p", &patch];
     let command = [&["patch", "node", dead.name()], status.as_slice()].concat();
     world.kubectl(&command).await;
-    annotate_hold(&world, &dead, "-").await;
-    world.wait_marked(dead.name()).await;
+    release_hold_until_marked(&world, &dead).await;
     world.power_on_and_rejoin(&dead).await;
     marks.assert_at_most(&world, &[(dead.name(), 1)]);
     world
@@ -59,8 +65,7 @@ pub(crate) async fn floating_address(world: World) -> World {
     })
     .await
     .unwrap();
-    annotate_hold(&world, &dead, "-").await;
-    world.wait_marked(dead.name()).await;
+    release_hold_until_marked(&world, &dead).await;
     ip(&heir, &format!("address del {}/32 dev lo", dead.address()));
     world.power_on_and_rejoin(&dead).await;
     marks.assert_at_most(&world, &[(dead.name(), 1)]);

@@ -9,7 +9,7 @@ pub(crate) async fn cluster() -> World {
     let mut setup = Setup::new(5, 3);
     // No API server fails here, so a slow health check must not cut Helm's connection.
     setup.options.dead_connections = DeadConnections::LeftOpen;
-    World::start(setup, Mode::Enforce).await
+    World::with_web_servers(setup, Mode::Enforce).await
 }
 
 /// All four ports change under a running mesh, and no node is marked for it. Afterwards the command
@@ -26,8 +26,7 @@ pub(crate) async fn other_ports_and_tolerations(world: World) -> World {
 
     let node = world.victim(0);
     let before = world.heartbeat_requests_to(&node).await;
-    world.cut_power(&node);
-    world.wait_marked(node.name()).await;
+    world.crash_until_replica_marked(&node).await;
     eventually(SOON, "a heartbeat request to be admitted", async || {
         Ok((world.heartbeat_requests_to(&node).await > before).then_some(()))
     })

@@ -58,10 +58,20 @@ async fn workload(world: &World) -> Workload {
     deploy(world, &world.nodes[0], client_nodes(world)).await
 }
 
+/// The same with victims that wait for their Node's mark.
+async fn workload_without_replicas(world: &World) -> Workload {
+    let mut workload = workload(world).await;
+    workload.leaves_early = false;
+    workload
+}
+
+/// Its victims count as replicas.
 async fn deploy(world: &World, survivor: &Node, clients: &[Node]) -> Workload {
     wait_for_cleaners(world).await;
     let clients: Vec<_> = clients.iter().map(|node| node.name()).collect();
-    Workload::deploy(world, Protocol::ALL, survivor.name(), &clients).await
+    let mut workload = Workload::deploy(world, Protocol::ALL, survivor.name(), &clients).await;
+    workload.leaves_early = true;
+    workload
 }
 
 /// Waits until `series` satisfies `is_reached` in the cleaner on each of `nodes`.

@@ -10,6 +10,7 @@ use swimlet_e2e::{MarkCounter, Mode, SOON, World};
 use swimlet_rig::{consistently, eventually};
 use tokio::time::{Instant, sleep_until};
 
+use crate::defaults::MARKED_BY;
 use crate::leases_off::number_from_env;
 
 const ROLES: [Leads; 4] = [
@@ -25,7 +26,7 @@ struct Limits {
     slowest: f64,
 }
 
-/// The median is that of the trials in which etcd's leader survives.
+/// The replica's mark. The median is that of the trials in which etcd's leader survives.
 const MARKED: Limits = Limits {
     median: 6.5,
     slowest: 12.0,
@@ -196,6 +197,7 @@ fn check_marks(losses: &[Loss]) {
 
 fn check_trial(loss: &Loss) {
     assert!(time_to_mark(loss).as_secs_f64() <= MARKED.slowest, "{loss}");
+    assert!(loss.node_marked <= MARKED_BY, "{loss}");
     assert!(endpoint_lag(loss) <= ENDPOINT_AFTER_POD, "{loss}");
     assert!(loss.affected_survivors.is_empty(), "{loss}");
 }
@@ -215,7 +217,7 @@ impl Limits {
 }
 
 fn time_to_mark(loss: &Loss) -> Duration {
-    loss.marks.node.max(loss.marks.pod)
+    loss.marks.pod
 }
 
 fn endpoint_lag(loss: &Loss) -> Duration {

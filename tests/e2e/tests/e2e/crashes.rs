@@ -2,22 +2,30 @@
 
 use std::collections::BTreeSet;
 
+use jiff::Timestamp;
 use serde_json::json;
-use swimlet_e2e::{SOON, World, ready_of, stable_fields};
+use swimlet_e2e::{MarkCounter, Marked, SOON, World, ready_of, stable_fields};
 use swimlet_protocol::Role;
 use swimlet_rig::eventually;
 
-/// A node crashes: its link goes down, and then its processes end.
+use crate::defaults::MARKED_BY;
+use crate::mark_delay::MARKED_FROM;
+
+/// A node crashes: its link goes down, and then its processes end. It runs a web server.
 pub(crate) async fn worker_crashes(world: World) -> World {
     let node = world.victim(0);
     let name = node.name().to_owned();
-    world.deploy_web_servers(std::slice::from_ref(&node)).await;
+    world.wait_fresh_lease(&node).await;
+    let crashed = Timestamp::now();
     world.cut_power(&node);
     // Read after the kubelet's last report, and seconds before swimlet's mark.
     let before = world.node(&name).await.unwrap();
     let heartbeat = ready_of(&before).unwrap().last_heartbeat_time;
     assert_eq!(ready_of(&before).unwrap().status, "True");
 
+    world.wait_endpoint(&node, false).await;
+    assert!(!world.is_web_pod_ready(&node).await.unwrap());
+    assert_eq!(world.status_writes_to(&name), 0, "the replica is first");
     let ready = world.wait_marked(&name).await;
     let message = ready.message.clone().unwrap_or_default();
     assert!(
@@ -41,8 +49,6 @@ pub(crate) async fn worker_crashes(world: World) -> World {
         "another field was touched"
     );
 
-    world.wait_endpoint(&node, false).await;
-    assert!(!world.is_web_pod_ready(&node).await.unwrap());
     eventually(SOON, "both unreachable taints", async || {
         let effects = world.unreachable_taints(&name).await?;
         let effects: BTreeSet<_> = effects.iter().map(String::as_str).collect();
@@ -57,15 +63,14 @@ pub(crate) async fn worker_crashes(world: World) -> World {
     world
         .wait_event("Pod", &format!("web-{name}"), "NodeNotReady")
         .await;
-    assert_only_marked(&world, &[&name]);
+    assert_only_mark_is_on_time(&world, &name, crashed);
     world.power_on_and_rejoin(&node).await;
-    world.wait_endpoint(&node, true).await;
     let reboot = json!({ "outcome": "failure", "enforced": true, "open": false });
     world.wait_incident(&name, reboot).await;
     world
 }
 
-/// The leader's node loses power. A follower takes over before the Lease expires and marks the node.
+/// The leader's node loses power. A follower takes over before the Lease expires and marks its replica.
 pub(crate) async fn leaders_node_crashes(world: World) -> World {
     // The first node runs the only API server, so it must not be the one that fails.
     let first = &world.aggregator_nodes()[0];
@@ -76,8 +81,9 @@ pub(crate) async fn leaders_node_crashes(world: World) -> World {
         world.wait_healthy().await;
     }
     let node = world.leader().await;
-    world.cut_power(&node);
-    world.wait_marked(node.name()).await;
+    let marks = MarkCounter::start(&world);
+    world.crash_until_replica_marked(&node).await;
+    marks.assert_at_most(&world, &[(node.name(), 0)]);
     let new = world.leader().await;
     let log = world.log(Role::Aggregator, &new).await;
     assert!(log.contains("taking over early"), "{log}");
@@ -85,17 +91,12 @@ pub(crate) async fn leaders_node_crashes(world: World) -> World {
     world
 }
 
-/// Fails if swimlet has marked any other Node.
-fn assert_only_marked(world: &World, names: &[&str]) {
-    for write in world
-        .marking_writes()
-        .into_iter()
-        .filter(|write| write.resource == "nodes")
-    {
-        assert!(
-            names.contains(&write.name.as_str()),
-            "{} was marked unexpectedly",
-            write.name
-        );
+/// Fails if swimlet has taken a step on any other node, or has not marked this Node at the end of its delay.
+fn assert_only_mark_is_on_time(world: &World, name: &str, crashed: Timestamp) {
+    for mark in world.marks() {
+        assert_eq!(mark.node, name, "{mark:?}");
+        let took = mark.at.duration_since(crashed).unsigned_abs();
+        let is_on_time = (MARKED_FROM..=MARKED_BY).contains(&took);
+        assert!(mark.what != Marked::Node || is_on_time, "{took:?}");
     }
 }

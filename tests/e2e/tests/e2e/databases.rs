@@ -22,11 +22,18 @@ const MARKED_FROM: Duration = Duration::from_millis(39_500);
 const MARKED_BY: Duration = Duration::from_secs(45);
 const PROTOCOLS: &[Protocol] = &[Protocol::Http2, Protocol::Stream];
 
-/// A cluster with the connection cleaner. The nodes without an aggregator run a web server.
-pub(crate) async fn cluster(mut setup: Setup) -> World {
+pub(crate) async fn cluster_without_a_delay() -> World {
+    cluster(&["--set=nodeMarkDelay=0s"]).await
+}
+
+/// A cluster with the connection cleaner, and these Helm flags. The nodes without an aggregator run a web server.
+pub(crate) async fn cluster(flags: &[&str]) -> World {
+    let mut setup = Setup::new(6, 1);
     setup.options.dual_stack = true;
     let world = World::without_swimlet(setup).await;
-    world.install_with(cleaner_flags(Mode::Enforce)).await;
+    let mut all = cleaner_flags(Mode::Enforce);
+    all.extend(flags.iter().map(|flag| (*flag).to_owned()));
+    world.install_with(all).await;
     world.deploy_web_servers(world.workers()).await;
     App::load_image(&world);
     world

@@ -13,11 +13,11 @@ use swimlet_rig::Node;
 use tokio::time::{Instant, sleep_until};
 
 /// By then swimlet has marked the Node of a host that stays away.
-const MARKED_BY: Duration = Duration::from_secs(45);
+pub(crate) const MARKED_BY: Duration = Duration::from_secs(45);
 
 /// Each worker runs a replica of the Service `web`.
 pub(crate) async fn cluster(setup: Setup) -> World {
-    let world = World::start(setup.with_default_delay(), Mode::Enforce).await;
+    let world = World::start(setup, Mode::Enforce).await;
     world.deploy_web_servers(world.workers()).await;
     world
 }

@@ -70,7 +70,7 @@ pub(crate) async fn observe_mode(world: World) -> World {
         timeline_entry(&report, "node-mark", None)["text"],
         "Kubernetes marked the Node"
     );
-    for (stage, marked) in [("would-mark", "pods"), ("would-mark-node", "Node")] {
+    for (stage, marked) in [("would-mark", "replicas"), ("would-mark-node", "Node")] {
         let text = format!("swimlet would have marked the {marked}");
         assert_eq!(timeline_entry(&report, stage, None)["text"], text);
     }
@@ -141,6 +141,7 @@ async fn run_drill_and_compare(world: &World, victim: &Node, server: &Node) -> V
         timeout(SOON, running.recv()).await.unwrap();
     }
 
+    world.wait_fresh_lease(victim).await;
     victim.link_down().unwrap();
     let cut = Instant::now();
     world.cut_power(victim);
@@ -160,7 +161,7 @@ async fn run_drill_and_compare(world: &World, victim: &Node, server: &Node) -> V
 
     let marks = history.wait_marks(victim, cut).await;
     let marks = [
-        ("node-mark", marks.node),
+        ("node-mark", history.wait_node_mark(victim, cut).await),
         ("pod-mark", marks.pod),
         ("endpoint", marks.endpoint),
     ];

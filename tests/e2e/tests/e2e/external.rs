@@ -27,9 +27,7 @@ const LONGER_THAN_THE_GRACE_PERIOD: Duration = Duration::from_secs(65);
 
 /// Kubernetes' defaults, and swimlet in observe mode.
 pub(crate) async fn cluster() -> World {
-    let world = World::start(setup(), Mode::Observe).await;
-    world.deploy_web_servers(&world.nodes).await;
-    world
+    World::with_web_servers(setup(), Mode::Observe).await
 }
 
 /// A controller manager in external mode, and kubelets that still renew their Leases. swimlet is not installed.
@@ -107,6 +105,7 @@ pub(crate) async fn there_and_back(world: World) -> World {
 
 /// swimlet marks the node and no other, its pod leaves the Service, Kubernetes taints it, and it recovers.
 async fn crash(world: &World, node: &Node, step: &str) {
+    world.wait_fresh_lease(node).await;
     let (marks, began) = (MarkCounter::start(world), Instant::now());
     world.cut_power(node);
     world.wait_marked(node.name()).await;
@@ -178,7 +177,6 @@ async fn fail_over_and_recover(world: &World, node: &Node) {
 
     world.power_on_and_rejoin(node).await;
     wait_taints(&[]).await;
-    world.wait_endpoint(node, true).await;
 }
 
 /// Two failures that no peer sees, in a cluster whose operator has declared nothing.

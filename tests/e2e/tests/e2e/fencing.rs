@@ -17,11 +17,27 @@ const WORKERS: [&str; 2] = ["node-4", "node-5"];
 const FENCERS: &str = "app.kubernetes.io/component=fencer";
 
 /// A cluster with the fencer, and the StatefulSet `db` on one of two workers.
-///
-/// The grace period is 40 s, as before Kubernetes 1.32. So Kubernetes marks a hung kubelet before swimlet does.
 pub(crate) async fn cluster() -> World {
+    start(Setup::new(5, 1)).await
+}
+
+pub(crate) async fn cluster_with_web_servers() -> World {
+    let world = cluster().await;
+    world
+        .deploy_web_servers(&[world.nodes[0].clone(), world.victim(0)])
+        .await;
+    world
+}
+
+/// The grace period is 40 s, as before Kubernetes 1.32. So Kubernetes marks a hung kubelet before swimlet does,
+/// and often a silent host too.
+pub(crate) async fn cluster_with_a_short_grace_period() -> World {
     let mut setup = Setup::new(5, 1);
     setup.options.node_monitor_grace_period = Duration::from_secs(40);
+    start(setup).await
+}
+
+async fn start(setup: Setup) -> World {
     let world = World::start(setup, Mode::Enforce).await;
     world.control_plane.install_csi_driver().await.unwrap();
     Workload::create(&world, Kind::StatefulSet, "db", &WORKERS).await;
@@ -169,6 +185,7 @@ pub(crate) async fn cable_out_with_faulty_bmc(world: World) -> World {
             assert!(WORKERS.iter().all(|node| bmcs.is_on(node)));
             assert!(!status.message.contains(PASSWORD));
         };
+        world.wait_fresh_lease(&node).await;
         node.link_down().unwrap();
         blocked(Phase::Pending, "the BMC's system is").await;
         bmcs.store_secrets(&world.client, "", "wrong").await;

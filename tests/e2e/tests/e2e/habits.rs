@@ -45,6 +45,7 @@ pub(crate) async fn kubelet_address_filter(world: World) -> World {
         .install
         .push("--set=connectionCleaner.enabled=true".to_owned());
     world.install(&release, Mode::Enforce).await;
+    world.deploy_web_servers(world.workers()).await;
     let marks = MarkCounter::start(&world);
     for workload in [
         "deployment/swimlet-aggregator",
@@ -73,9 +74,8 @@ pub(crate) async fn kubelet_address_filter(world: World) -> World {
         "restarts: {restarts}"
     );
 
-    // Its reason shows that peers detected it, and not the heartbeats a minute later.
-    world.cut_power(&worker);
-    world.wait_marked(worker.name()).await;
+    // A first step shows that peers detected it, and not the heartbeats a minute later.
+    world.crash_until_replica_marked(&worker).await;
     worker.power_on().unwrap();
     for node in &world.nodes {
         node.clear_firewall().unwrap();

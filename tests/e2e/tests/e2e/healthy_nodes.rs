@@ -10,7 +10,7 @@ use swimlet_rig::Signal;
 
 /// Long enough for three heartbeats, six election renewals and thirty probes of each node.
 const OBSERVED_FOR: Duration = Duration::from_secs(30);
-/// Longer than swimlet takes to mark a failed node, and shorter than Kubernetes' 40 to 50 s.
+/// Longer than swimlet takes to mark a failed node's replicas, and shorter than Kubernetes' 40 to 50 s.
 const LONGER_THAN_A_DETECTION: Duration = Duration::from_secs(20);
 
 /// Steady state: no write to any Node or Pod, few writes in all, and no API request from an agent.

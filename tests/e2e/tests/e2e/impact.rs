@@ -41,7 +41,8 @@ pub(crate) async fn predictions(world: World) -> World {
     world.wait_healthy().await;
     doctor_names_a_blocked_port(&world).await;
     let marked = compare_with_power_cut(&world, &mut misses, || world.cut_power(&victim)).await;
-    assert_eq!(marked[SINGLE]["swimlet"]["seconds"], 71);
+    // 40 s until the Node's mark, 3 s until its taint, the toleration's 60 s, and 3 s for the new pod.
+    assert_eq!(marked[SINGLE]["swimlet"]["seconds"], 106);
     world.power_on_and_rejoin(&victim).await;
 
     world.install_fencer().await;

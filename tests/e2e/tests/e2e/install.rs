@@ -76,13 +76,12 @@ async fn stored_ca(world: &World) -> (Value, Option<String>) {
     (data, secret.metadata.resource_version)
 }
 
-/// The leader's own heartbeat request is admitted too.
+/// The installation may mark a Node, and the leader's own heartbeat request is admitted too.
 pub(crate) async fn crash(world: World) -> World {
     let marks = MarkCounter::start(&world);
     let node = world.victim(0);
     let before = world.heartbeat_requests_to(&node).await;
-    world.cut_power(&node);
-    world.wait_marked(node.name()).await;
+    world.crash_until_marked(&node).await;
     eventually(SOON, "a heartbeat request to be admitted", async || {
         ensure!(
             world.heartbeat_requests_to(&node).await > before,

@@ -67,8 +67,7 @@ impl Run {
         expect_refusal(world, SLOW, 1, "no aggregator responds").await;
         let namespace = release.prerequisite.as_ref().unwrap().display();
         let install = release.install.join(" ");
-        let script =
-            format!("kubectl apply -f '{namespace}' && helm {install} --set=nodeMarkDelay=0s");
+        let script = format!("kubectl apply -f '{namespace}' && helm {install}");
         run_script(world, &script).await;
         // Without a pause, so that `doctor` also runs while the aggregators start.
         let passes = eventually(2 * SOON, "doctor to pass", async || {
@@ -251,6 +250,7 @@ impl Run {
     /// The two workers without an aggregator take turns, because swimlet delays a node's third mark.
     async fn crash(&mut self) {
         let node = self.world.victim(self.crashes.len());
+        self.world.wait_fresh_lease(&node).await;
         let began = Timestamp::now();
         self.world.cut_power(&node);
         self.world.wait_marked(node.name()).await;

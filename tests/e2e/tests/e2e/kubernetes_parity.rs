@@ -18,7 +18,6 @@ use swimlet_rig::{Node, Signal, User, eventually};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-use crate::leases_off;
 use crate::node_requests::requests_through_node;
 use crate::plugin::run_as_admin;
 use crate::proof::{
@@ -28,17 +27,10 @@ use crate::proof::{
 
 /// The kubelet's 50 s, and the time to notice its failure.
 const AFTER_GRACE_PERIOD: Range<Duration> = Duration::from_secs(50)..Duration::from_secs(70);
-/// A crash takes about 5 s if the kubelet can be asked, and 48 s if not.
+/// A crashed node's replica takes about 3 s if the kubelet can be asked, and 48 s if not.
 const CRASH_MARKED_WITHIN: Duration = Duration::from_secs(15);
 /// Three times the grace period of a kubelet that does not answer.
 const THROTTLED_FOR: Duration = Duration::from_secs(150);
-
-/// A cluster with a Service that has a pod on each node.
-pub(crate) async fn cluster(nodes: usize) -> World {
-    let world = leases_off::cluster_of(nodes).await;
-    world.deploy_web_servers(&world.nodes).await;
-    world
-}
 
 /// All processes stop, and the kernels still accept connections.
 pub(crate) async fn three_hosts_hang(world: World) -> World {
@@ -149,14 +141,11 @@ pub(crate) async fn crash_with_restored_agent_pods(world: World) -> World {
     wait_all_passing(&world).await;
     assert_eq!(agent_uids(&world).await, restored, "a pod was replaced");
 
-    let began = Instant::now();
-    world.cut_power(&node);
-    let after = "it lost power with a restored agent pod";
-    let (_, took) = time_to_mark(&world, &node, began, after).await;
+    let took = world.crash_until_replica_marked(&node).await;
+    eprintln!("Leases off: a replica beside a restored agent pod was marked after {took:.1?}");
     assert!(took <= CRASH_MARKED_WITHIN, "{took:?}");
     world.wait_endpoint(&node, false).await;
     world.power_on_and_rejoin(&node).await;
-    world.wait_endpoint(&node, true).await;
     wait_all_passing(&world).await;
     mark_counter.assert_at_most(&world, &[(node.name(), 1)]);
     world

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use jiff::Timestamp;
 use swimlet_e2e::{MarkCounter, Mode, SOON, Setup, World};
 use swimlet_rig::{AuditEvent, Node, eventually};
 use tokio::time::{Instant, sleep};
@@ -14,9 +15,9 @@ pub(crate) async fn cluster() -> World {
     cluster_of(6).await
 }
 
-/// Returns once every node's proof check passes.
+/// Each node runs a web server. Returns once every node's proof check passes.
 pub(crate) async fn cluster_of(nodes: usize) -> World {
-    let world = World::start(setup(nodes), Mode::Enforce).await;
+    let world = World::with_web_servers(setup(nodes), Mode::Enforce).await;
     crate::proof::wait_all_passing(&world).await;
     world
 }
@@ -36,7 +37,7 @@ pub(crate) async fn steady_state(world: World) -> World {
 
 /// Scenario 37.
 pub(crate) async fn node_loses_its_peers(world: World) -> World {
-    /// Longer than a missing second echo takes to mark the node.
+    /// Longer than a missing second echo takes to mark the node's replica.
     const ISOLATED_FOR: Duration = Duration::from_secs(25);
     assert_not_marked_while_isolated(&world, &[world.victim(0)], ISOLATED_FOR).await;
     world
@@ -71,15 +72,18 @@ async fn assert_not_marked_while_isolated(world: &World, nodes: &[Node], duratio
     marks.assert_at_most(world, &[]);
 }
 
-/// The agent leaves gracefully, so only the missing echo shows that the node is gone.
+/// The agent leaves gracefully, so only the missing echo shows that the node is gone. The kubelet announces
+/// no shutdown, so the Node waits for its delay.
 pub(crate) async fn shutdown(world: World) -> World {
     let marks = MarkCounter::start(&world);
     let node = world.victim(2);
+    let began = Timestamp::now();
     node.shut_down().await.unwrap();
-    let power_off = Instant::now();
-    world.wait_ready(node.name(), "Unknown", None).await;
-    let took = power_off.elapsed();
-    eprintln!("Leases off: marked {took:.1?} after an orderly shutdown; the target is 10 s");
+    let power_off = Timestamp::now();
+    let marked = world.wait_replica_marked(&node, began).await;
+    let took = marked.duration_since(power_off).as_secs_f64();
+    eprintln!("Leases off: marked {took:.1} s after an orderly shutdown; the target is 10 s");
+    world.wait_marked(node.name()).await;
     world.power_on_and_rejoin(&node).await;
     assert_eq!(world.status_writes_to(node.name()), 1);
     marks.assert_at_most(&world, &[(node.name(), 1)]);
@@ -90,15 +94,15 @@ pub(crate) async fn shutdown(world: World) -> World {
 pub(crate) async fn zone_loses_power(world: World) -> World {
     let marks = MarkCounter::start(&world);
     let zone = last_zone(&world);
-    let power_off = Instant::now();
+    let (power_off, since) = (Instant::now(), Timestamp::now());
     for node in &zone {
         world.cut_power(node);
     }
     for node in &zone {
-        world.wait_marked(node.name()).await;
+        world.wait_replica_marked(node, since).await;
     }
     let took = power_off.elapsed();
-    eprintln!("Leases off: a zone was marked {took:.1?} after it lost power");
+    eprintln!("Leases off: a zone's replicas were marked {took:.1?} after it lost power");
     marks.assert_at_most(&world, &zone.each_ref().map(|node| (node.name(), 1)));
     world
 }

@@ -69,20 +69,20 @@ macro_rules! stages {
 
 /// Within a part of `.ci/full`, the longest stages come first. That script selects a stage by the name of
 /// its first scenario. swimlet delays marking a node that fails for the third time, so a scenario with a
-/// time limit comes early in its stage, or takes another worker. A stage has `nodeMarkDelay=0s` unless its
-/// [`Setup`] asks for the default.
+/// time limit comes early in its stage, or takes another worker. Every stage but that of the databases has the
+/// default `nodeMarkDelay`, so a scenario waits for the mark of a replica unless it needs that of the Node.
 const STAGES: &[Stage] = stages! {
     // `.ci/run` runs these.
     fencing::cluster() => {
         "fencing_a_running_node_is_released_only_once_it_is_off": fencing::cable_out_with_faulty_bmc,
         "fencing_is_confined_by_validation_and_admission": fencing::admission,
     }
-    World::start(Setup::new(5, 1), Mode::Observe) => {
+    World::with_web_servers(Setup::new(5, 1), Mode::Observe) => {
         "observe_mode_reports_a_crash_and_marks_nothing": observe::worker_crashes,
         "observe_drill_measures_kubernetes_beside_swimlet": drill::observe_mode,
         "policies_set_the_mode_of_a_pool_and_observe_wins_an_overlap": policies::overlapping_pools,
     }
-    enforcing(6, 1) => {
+    World::with_web_servers(Setup::new(6, 1), Mode::Enforce) => {
         "steady_state_has_no_writes_to_nodes_or_pods": healthy_nodes::steady_state,
         "members_run_without_privileges": healthy_nodes::unprivileged,
         "a_crashed_node_is_marked_and_its_pods_leave_their_service": crashes::worker_crashes,
@@ -100,7 +100,7 @@ const STAGES: &[Stage] = stages! {
         "leases_off_a_kubelet_that_loses_the_api_server_is_marked": proof::kubelet_loses_the_api_server,
         "leases_off_a_zone_that_loses_power_is_marked": leases_off::zone_loses_power,
     }
-    diagnostics::cluster(Setup::new(5, 0).with_default_delay()) => {
+    diagnostics::cluster(Setup::new(5, 0)) => {
         "diagnostics_work_after_an_early_doctor_and_behind_a_firewall": diagnostics::firewall,
         "by_default_a_pause_marks_and_restores_only_replicas": mark_delay::pause,
         "by_default_a_crash_marks_replicas_first_and_the_node_later": mark_delay::crash,
@@ -164,7 +164,7 @@ const STAGES: &[Stage] = stages! {
         "full_leases_off_an_agent_restart_behind_a_slow_pull_marks_nothing": node_requests::restart_behind_a_slow_pull,
         "full_leases_off_a_slow_agent_start_after_a_reboot_marks_nothing": proof::slow_start_after_a_reboot,
     }
-    kubernetes_parity::cluster(6) => {
+    leases_off::cluster() => {
         "full_leases_off_a_crash_with_restored_agent_pods_is_marked_within_15_s": kubernetes_parity::crash_with_restored_agent_pods,
         "full_leases_off_a_node_that_shuts_down_is_marked": leases_off::shutdown,
         "full_leases_off_a_zone_that_loses_its_peers_is_not_marked": leases_off::zone_loses_its_peers,
@@ -180,7 +180,7 @@ const STAGES: &[Stage] = stages! {
     lease_settings::with_slow_leases() => {
         "full_slow_leases_a_crash_a_dead_kubelet_and_a_node_without_an_agent_are_marked": lease_settings::failures_are_marked,
     }
-    kubernetes_parity::cluster(8) => {
+    leases_off::cluster_of(8) => {
         "full_leases_off_three_hung_hosts_of_eight_are_marked": kubernetes_parity::three_hosts_hang,
     }
     lease_settings::with_unsafe_leases() => {
@@ -211,7 +211,7 @@ const STAGES: &[Stage] = stages! {
         "full_outage_a_leader_without_the_api_server_is_replaced": outages::leader_without_api_server,
         "full_revocation_disconnects_an_agent_until_its_node_is_created_again": revocation::node_deleted_and_recreated,
     }
-    enforcing(6, 1) => {
+    World::with_web_servers(Setup::new(6, 1), Mode::Enforce) => {
         "full_pause_pending_pods_are_marked_by_the_operator_or_after_the_pause": pause::pending_pods,
         "full_webhook_slow_a_control_plane_node_without_peers_is_not_marked": webhooks::slow_and_control_plane_node_loses_peers,
         "full_webhook_down_a_worker_without_peers_is_not_marked_until_it_crashes": webhooks::down_and_worker_loses_peers,
@@ -229,12 +229,12 @@ const STAGES: &[Stage] = stages! {
     }
 
     // The part `accounts`.
-    World::start(Setup::new(6, 1).with_default_delay(), Mode::Enforce) => {
+    World::start(Setup::new(6, 1), Mode::Enforce) => {
         "full_accounts_of_four_incidents_agree_on_every_surface": accounts::four_incidents,
     }
 
     // The part `fencing`.
-    fencing::cluster() => {
+    fencing::cluster_with_a_short_grace_period() => {
         "full_fencing_a_crashed_node_is_released_and_returns": fencing::crash,
         "full_fencing_a_frozen_node_that_kubernetes_marked_is_released_once_it_is_off": fencing::hung_kubelet_then_power_loss,
         "full_fencing_moves_a_volume_a_deployment_and_a_job": fencing::workloads_move,
@@ -250,14 +250,15 @@ const STAGES: &[Stage] = stages! {
     // The part `connections`.
     connections::cluster(6, Mode::Enforce) => {
         "full_connections_of_outside_clients_recover_through_conntrack": closed::node_port,
-        "full_connections_are_closed_within_2_s_of_the_mark": closed::timed_crashes,
+        "full_connections_to_a_replica_are_closed_within_8_s": closed::timed_crashes,
+        "full_connections_are_closed_within_2_s_of_the_mark": closed::timed_node_marks,
         "full_connections_to_a_force_deleted_pod_are_closed_and_accepted_ones_stay": closed::pod_deleted,
         "full_connections_are_closed_by_order_of_the_next_leader": closed::leader_changes,
         "full_connections_stay_when_a_live_pod_takes_the_address": kept::reused_address,
         "full_connections_stay_when_a_kubelet_dies": kept::dead_kubelet,
         "full_connections_are_closed_although_the_node_is_deleted": closed::node_deleted,
     }
-    databases::cluster(Setup::new(6, 1)) => {
+    databases::cluster_without_a_delay() => {
         "full_databases_wait_and_keep_their_connections_in_a_brief_outage": databases::unplugged,
         "full_databases_wait_at_most_45_s_and_delay_no_other_node": databases::power_losses,
         "full_databases_wait_for_kubernetes_if_swimlet_stops": databases::all_aggregators_crash,
@@ -308,7 +309,7 @@ const STAGES: &[Stage] = stages! {
         "full_restore_is_left_to_the_kubelet_after_a_reboot": restores::reboot,
         "full_restore_is_left_to_the_kubelet_under_a_marked_node": restores::marked_node,
     }
-    enforcing(4, 1) => {
+    World::start(Setup::new(4, 1), Mode::Enforce) => {
         "full_install_a_request_on_a_tainted_node_is_echoed_and_evicts_nothing": install::tainted_node,
         "full_install_force_replace_keeps_the_ca": install::force_replace,
         "full_install_a_crash_is_marked_afterwards": install::crash,
@@ -333,7 +334,7 @@ const STAGES: &[Stage] = stages! {
     }
 
     // `.ci/compat` runs these with other Kubernetes releases.
-    fencing::cluster() => {
+    fencing::cluster_with_web_servers() => {
         "full_compat_a_crashed_node_is_marked": crashes::worker_crashes,
         "full_compat_a_node_that_loses_its_peers_is_not_marked": partitions::node_loses_its_peers,
         "full_compat_a_crashed_node_is_fenced": fencing::crash,
@@ -351,10 +352,6 @@ const STAGES: &[Stage] = stages! {
         "soak_of_network_probes_has_no_finding": pod_network::soak,
     }
 };
-
-async fn enforcing(nodes: usize, control_plane_nodes: usize) -> World {
-    World::start(Setup::new(nodes, control_plane_nodes), Mode::Enforce).await
-}
 
 fn main() -> ExitCode {
     stage::run(STAGES)

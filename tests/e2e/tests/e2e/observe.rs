@@ -5,12 +5,15 @@ use swimlet_e2e::{SOON, World};
 use swimlet_protocol::Role;
 use swimlet_rig::{Node, eventually};
 
-/// A node fails. Kubernetes eventually marks it, and swimlet only reports it.
+/// A node fails. Kubernetes eventually marks it, and swimlet only reports both steps.
 pub(crate) async fn worker_crashes(world: World) -> World {
     let node = world.victim(0);
     let name = node.name().to_owned();
-    world.deploy_web_servers(std::slice::from_ref(&node)).await;
+    world.wait_fresh_lease(&node).await;
     world.cut_power(&node);
+    world
+        .wait_event("Node", &name, "WouldMarkPodsNotReady")
+        .await;
     eventually(
         SOON,
         "the metric of writes that would have been made",
@@ -34,7 +37,7 @@ pub(crate) async fn worker_crashes(world: World) -> World {
         Ok((log.contains(&name) && log.contains("Unreachable")).then_some(()))
     });
     logged.await.unwrap();
-    // Kubernetes marks it much later, with its own reason.
+    // Kubernetes marks it later, with its own reason.
     let ready = world.wait_ready(&name, "Unknown", None).await;
     assert_eq!(ready.reason.as_deref(), Some("NodeStatusUnknown"));
     let writes = world.marking_writes();
@@ -49,7 +52,7 @@ pub(crate) async fn worker_crashes(world: World) -> World {
     world
 }
 
-/// Two nodes are unplugged until swimlet would mark them. The first then reaches only the API server,
+/// Two nodes are unplugged until swimlet would mark their replicas. The first then reaches only the API server,
 /// and the second returns. The history distinguishes them, and outlives the aggregators.
 pub(crate) async fn live_node_and_brief_outage(world: World) -> World {
     let unplug = async |node: &Node, then| {

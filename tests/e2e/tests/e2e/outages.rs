@@ -7,13 +7,13 @@ use serde_json::json;
 use swimlet_e2e::{MarkCounter, Mode, SOON, Setup, World};
 use swimlet_rig::{DeadConnections, Node, Process, eventually};
 
-/// Longer than swimlet takes to mark a node.
+/// Longer than swimlet takes to mark a node's replicas.
 const API_SERVER_DOWN_FOR: Duration = Duration::from_secs(12);
 /// Longer than the leader's Lease duration, and shorter than Kubernetes' grace period.
 const ETCD_FROZEN_FOR: Duration = Duration::from_secs(25);
 /// Longer than another aggregator that saw the failure would take to mark the node too.
 const LONGER_THAN_A_SECOND_MARK: Duration = Duration::from_secs(5);
-/// The longest time from the end of an outage to the mark of the control-plane node that began it.
+/// The longest time from the end of an outage to the first step on the control-plane node that began it.
 const MARKED_AFTER_RETURN_S: f64 = 8.0;
 /// After a suspected node has answered again, the judge distrusts witnesses of a control-plane failure for 50 s.
 const DISTRUST_AFTER_RETURN: Duration = Duration::from_secs(55);
@@ -23,7 +23,7 @@ const DISTRUST_AFTER_RETURN: Duration = Duration::from_secs(55);
 pub(crate) async fn cluster() -> World {
     let mut setup = Setup::new(9, 0).with_keyed_toleration();
     setup.options.node_monitor_grace_period = Duration::from_secs(90);
-    World::start(setup, Mode::Enforce).await
+    World::with_web_servers(setup, Mode::Enforce).await
 }
 
 /// Three control-plane nodes and no worker.
@@ -31,7 +31,7 @@ pub(crate) async fn cluster_of_three_servers() -> World {
     let mut setup = Setup::new(3, 3);
     setup.options.dead_connections = DeadConnections::LeftOpen;
     setup.options.node_monitor_grace_period = Duration::from_secs(90);
-    World::start(setup, Mode::Enforce).await
+    World::with_web_servers(setup, Mode::Enforce).await
 }
 
 /// What the surviving control-plane nodes lose for a while.
@@ -57,15 +57,13 @@ pub(crate) async fn crash_with_control_plane_outage(mut world: World, kind: Outa
         .filter(|process| process.name() == program)
         .collect();
     assert_eq!(processes.len(), survivors.len());
+    let crashed = Timestamp::now();
     world.cut_power(&node);
     let outage = Duration::from_secs(seconds);
     let returned = interrupt(&world, kind, &survivors, &processes, outage).await;
 
     world.reconnect().await;
-    world.wait_marked(node.name()).await;
-    let writes = world.marking_writes().into_iter();
-    let mut marks = writes.filter(|write| write.name == node.name() && write.code == 200);
-    let marked = marks.next_back().unwrap().received;
+    let marked = world.wait_replica_marked(&node, crashed).await;
     let took = marked.duration_since(returned).as_secs_f64();
     eprintln!("{kind:?} down for {seconds} s: marked {took:.1} s after the return");
     assert!(took <= MARKED_AFTER_RETURN_S, "{took:.1} s");
@@ -144,8 +142,7 @@ pub(crate) async fn etcd_frozen(world: World) -> World {
     world.wait_healthy().await;
     mark_counter.assert_at_most(&world, &[]);
     let node = world.victim(2);
-    world.cut_power(&node);
-    world.wait_marked(node.name()).await;
+    world.crash_until_replica_marked(&node).await;
     mark_counter.assert_at_most(&world, &[(node.name(), 1)]);
     world.power_on_and_rejoin(&node).await;
     world

@@ -13,7 +13,6 @@ use crate::plugin::run_as_admin;
 pub(crate) async fn pending_pods(world: World) -> World {
     let victims = [world.victim(0), world.victim(1)];
     let [first, second] = &victims;
-    world.deploy_web_servers(&victims).await;
     annotate_lease(&world, "swimlet.dev/pause=a drill").await;
     let lease = "swimlet-aggregator";
     world.wait_event("Lease", lease, "WritesPaused").await;
@@ -26,7 +25,8 @@ pub(crate) async fn pending_pods(world: World) -> World {
         assert_eq!(ready.reason.as_deref(), Some("NodeStatusUnknown"));
     }
     wait_pending_nodes(&world, 2).await;
-    assert_eq!(world.nodes_with_ready_endpoints().await.unwrap().len(), 2);
+    let serving = world.nodes_with_ready_endpoints().await.unwrap();
+    assert_eq!(serving.len(), world.nodes.len());
     let (_, output) = run_as_admin(&world, &["doctor"]).await;
     assert!(output.contains("2 nodes marked, pods pending"), "{output}");
 

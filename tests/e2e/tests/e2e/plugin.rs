@@ -31,8 +31,7 @@ pub(crate) async fn explains_a_mark(world: World) -> World {
     let node = world.victim(0);
     let name = node.name().to_owned();
     let killed = Instant::now();
-    world.cut_power(&node);
-    world.wait_marked(&name).await;
+    world.crash_until_marked(&node).await;
     wait_mark_in_history(&programs, &admin, &name, killed).await;
     let page = expect_success(&run(&programs, &admin, &["explain", &name]).await);
     for part in [

@@ -11,6 +11,8 @@ use swimlet_e2e::{Mode, NAMESPACE, Setup, World};
 use swimlet_rig::{Node, consistently, eventually};
 use tokio::time::{Instant, sleep};
 
+use crate::defaults::MARKED_BY;
+
 const CONDITION: &str = "PodNetworkUnhealthy";
 const PROBES: &str = "daemonset/swimlet-network-probe";
 const DEADLINE: Duration = Duration::from_secs(240);
@@ -100,13 +102,16 @@ pub(crate) async fn mtu_black_hole(world: World) -> World {
 pub(crate) async fn rollout_and_dead_host(world: World) -> World {
     churn(&world, Duration::ZERO).await;
     let dead = world.victim(0);
+    world.wait_fresh_lease(&dead).await;
     world.cut_power(&dead);
-    world.wait_marked(dead.name()).await;
-    consistently(Duration::from_secs(25), "no finding", async || {
+    // Before the Node's mark and after it.
+    let watched_for = MARKED_BY + Duration::from_secs(25);
+    consistently(watched_for, "no finding", async || {
         Ok(network_report(&world).await?["findings"] == json!([]))
     })
     .await
     .unwrap();
+    world.wait_marked(dead.name()).await;
     let conditions = world
         .node(dead.name())
         .await

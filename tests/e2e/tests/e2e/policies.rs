@@ -1,5 +1,6 @@
 //! `NodeLivenessPolicy` objects override the installation's mode for a pool.
 
+use jiff::Timestamp;
 use serde_json::{Value, json};
 use swimlet_e2e::{MarkCounter, SOON, World};
 use swimlet_rig::eventually;
@@ -17,20 +18,24 @@ pub(crate) async fn overlapping_pools(world: World) -> World {
     assert!(condition["message"].to_string().contains("by: one."));
 
     let marks = MarkCounter::start(&world);
-    world.cut_power(&enforced);
-    world.wait_marked(enforced.name()).await;
-    wait_status(&world, "both", "markedNodes", 1).await;
-    world.power_on_and_rejoin(&enforced).await;
+    world.wait_fresh_lease(&enforced).await;
+    world.crash_until_replica_marked(&enforced).await;
+    world.wait_fresh_lease(&shared).await;
+    let crashed = Timestamp::now();
     world.cut_power(&shared);
     world
-        .wait_event("Node", shared.name(), "WouldSetReadyUnknown")
+        .wait_event("Node", shared.name(), "WouldMarkPodsNotReady")
         .await;
     marks.assert_at_most(&world, &[(enforced.name(), 1)]);
 
     // Without the overlap, the open case is enforced too.
     let delete = ["delete", "nodelivenesspolicy", "one"];
     world.kubectl(&delete).await;
-    world.wait_marked(shared.name()).await;
+    world.wait_replica_marked(&shared, crashed).await;
+    for node in [&enforced, &shared] {
+        world.wait_marked(node.name()).await;
+    }
+    wait_status(&world, "both", "markedNodes", 2).await;
     wait_status(&world, "both", "overlappingNodes", 0).await;
     world
 }

@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::chart::upgrade;
 use crate::pause::annotate_lease;
 use crate::plugin::run_as_admin;
+use crate::policies::wait_status;
 
 const ROLLED_BACK: &str = "swimlet_etcd_rolled_back";
 const NOT_REVERTED: &str = "swimlet_mark_not_reverted_nodes";
@@ -33,6 +34,13 @@ pub(crate) async fn cluster() -> World {
 
 /// Two nodes stay marked after a brief outage. Each gets one of the runbook's two fixes.
 pub(crate) async fn etcd_restored(mut world: World) -> World {
+    // With the default delay, the outages would be long enough to refresh the kubelets' caches.
+    let policy = json!({
+        "apiVersion": "swimlet.dev/v1alpha1", "kind": "NodeLivenessPolicy", "metadata": {"name": "no-delay"},
+        "spec": {"nodeSelector": {}, "mode": "Enforce", "nodeMarkDelaySeconds": 0},
+    });
+    world.apply(&policy).await.unwrap();
+    wait_status(&world, "no-delay", "selectedNodes", 4).await;
     world.control_plane.back_up_etcd().unwrap();
     world
         .control_plane
@@ -89,6 +97,7 @@ pub(crate) async fn etcd_restored(mut world: World) -> World {
     wait_metric(&world, ROLLED_BACK, 0).await;
     world.wait_healthy().await;
     wait_metric(&world, NOT_REVERTED, 0).await;
+    world.kubectl("delete nodelivenesspolicy no-delay").await;
     annotate_lease(&world, "swimlet.dev/pause-").await;
     world
 }
@@ -141,6 +150,7 @@ pub(crate) async fn to_observe(world: World) -> World {
     let writes = || world.marking_writes().len();
     wait_output(&world, &["status"], "Mode observe").await;
     let (written, victim) = (writes(), world.victim(0));
+    world.wait_fresh_lease(&victim).await;
     victim.link_down().unwrap();
     world
         .wait_event("Node", victim.name(), "WouldSetReadyUnknown")

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use kube::api::{Api, ListParams};
@@ -22,7 +23,7 @@ use crate::{echo, plugin, proof};
 const NAME: &str = "vm";
 /// A boot takes about 90 s of one core.
 const BOOT_DEADLINE: Duration = Duration::from_mins(10);
-/// The documented time from the end of an orderly shutdown to the mark.
+/// The documented time from the end of an orderly shutdown to the mark, and the bound for a panic's first step.
 const MARKED_WITHIN: Duration = Duration::from_secs(10);
 
 /// Two of the documented settings of node Leases.
@@ -58,6 +59,12 @@ pub(crate) async fn cluster(leases: Leases) -> World {
 async fn boot_and_join(world: &World) -> VirtualMachine {
     let guest = world.nodes.iter().find_map(VirtualMachine::of).unwrap();
     guest.power_on().unwrap();
+    // The agent's pod stays Ready in an outage that ends before the Node's mark.
+    let agent = (guest.node().address(), 10_272).into();
+    let answers = async || http_get(agent, "/livez").await.map(Some);
+    eventually(BOOT_DEADLINE, "the guest's agent", answers)
+        .await
+        .unwrap();
     wait_pod(world, "swimlet-agent-").await;
     // With a worker's share of a busy machine, an emulated kubelet is too slow for a port check.
     guest.node().reserve_cpu().unwrap();
@@ -165,7 +172,9 @@ pub(crate) async fn reboot_keeps_power(world: World) -> World {
     world.install_fencer().await;
     let bmcs = world.start_bmcs("bmc").await;
     let workers = Vec::from_iter(world.workers().iter().map(|node| node.name()));
-    let policy = fencing::policy(&workers, bmcs.redfish_method(0), "Enforce", "Never");
+    let mut policy = fencing::policy(&workers, bmcs.redfish_method(0), "Enforce", "Never");
+    // A fence begins only if the Node is marked before the guest's kernel answers again.
+    policy["spec"]["nodeMarkDelaySeconds"] = json!(0);
     world.set_policy(&policy).await;
     Workload::create(&world, Kind::Job, "upgrade", &[NAME]).await;
     wait_pod(&world, "upgrade-").await;
@@ -207,10 +216,12 @@ pub(crate) async fn power_loss_during_shutdown(world: World) -> World {
     world
 }
 
-/// The kubelet has set `kernel.panic`, so the guest reboots by itself.
+/// The kubelet has set `kernel.panic`, so the guest reboots by itself. Its replica is the cleaner's pod.
 pub(crate) async fn kernel_panic(world: World) -> World {
     let marks = MarkCounter::start(&world);
     let guest = boot_and_join(&world).await;
+    wait_pod(&world, "swimlet-connection-cleaner-").await;
+    let began = Timestamp::now();
     let crash = async {
         guest
             .start_shell("echo c >/proc/sysrq-trigger")
@@ -218,7 +229,11 @@ pub(crate) async fn kernel_panic(world: World) -> World {
             .unwrap()
     };
     run_until_console_prints(&guest, "Kernel panic", crash).await;
-    assert!(time_to_mark(&world, "a kernel panic").await <= MARKED_WITHIN);
+    let panicked = Timestamp::now();
+    let marked = world.wait_replica_marked(guest.node(), began).await;
+    let took = marked.duration_since(panicked).as_secs_f64();
+    eprintln!("the virtual machine's replica was marked {took:.1} s after a kernel panic");
+    assert!(took <= MARKED_WITHIN.as_secs_f64());
     boot_and_join(&world).await;
     marks.assert_at_most(&world, &[(NAME, 1)]);
     world

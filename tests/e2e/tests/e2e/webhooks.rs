@@ -6,7 +6,7 @@ use kube::ResourceExt;
 use swimlet_e2e::{MESH_PORTS, MarkCounter, SOON, Webhook, WebhookFault, World};
 use swimlet_protocol::Role;
 use swimlet_rig::{AuditEvent, Node, eventually};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use crate::mark_delay::wait_for_renewal;
 
@@ -48,12 +48,9 @@ pub(crate) async fn down_and_worker_loses_peers(world: World) -> World {
     assert!(all_denied, "{requests:?}");
     let marks = MarkCounter::start(&world);
     wait_for_renewal(&world, &node).await;
-    world.cut_power(&node);
-    let crashed = Instant::now();
-    world.wait_marked(node.name()).await;
-    let took = crashed.elapsed();
+    let took = world.crash_until_replica_marked(&node).await;
     eprintln!("a crash behind the webhook was marked after {took:.1?}; the target is 15 s");
-    marks.assert_at_most(&world, &[(node.name(), 1)]);
+    marks.assert_at_most(&world, &[(node.name(), 0)]);
     webhook.remove(&world).await.unwrap();
     world.power_on_and_rejoin(&node).await;
     world

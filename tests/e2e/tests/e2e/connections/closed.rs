@@ -9,15 +9,17 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, DeleteParams};
 use serde_json::Value;
 use swimlet_api::v1::connections::CLOSED_WITHIN;
-use swimlet_e2e::connections::{App, CLOSED_SOCKETS, Client, Pool, Protocol, Route, cut_power};
-use swimlet_e2e::{SOON, World, median};
+use swimlet_e2e::connections::{
+    App, CLOSED_SOCKETS, Client, Pool, Protocol, Route, Workload, cut_power,
+};
+use swimlet_e2e::{Marked, SOON, World, median};
 use swimlet_protocol::Role;
 use swimlet_rig::{Node, Signal, eventually};
 use tokio::time::sleep;
 
 use super::{
     ORDERED_ADDRESSES, SEVERAL_SWEEPS, client_nodes, deploy, power_on_and_end_order,
-    wait_explain_counts, wait_metric, workload,
+    wait_explain_counts, wait_metric, workload, workload_without_replicas,
 };
 use crate::plugin::admin_output;
 
@@ -39,35 +41,56 @@ pub(crate) async fn crash(world: World) -> World {
     world
 }
 
-/// Checks the time limits for the slowest of 80 clients, at the median of three power losses.
+/// Checks the time from the crash until a replica's slowest client is freed, at the median.
 pub(crate) async fn timed_crashes(world: World) -> World {
-    let workload = workload(&world).await;
-    let (mut after_crash, mut after_mark) = (Vec::new(), Vec::new());
+    let is_pod = |what: &Marked| matches!(what, Marked::Pod(name) if name.starts_with("server-"));
+    let times = crash_each_worker(&world, &workload(&world).await, is_pod).await;
+    let after_crash = median(times.iter().map(|(_, freed)| *freed));
+    assert!(after_crash.unwrap() <= Duration::from_secs(8), "{times:?}");
+    world
+}
+
+/// The clients of another pod wait for the Node's mark. Checks the time from there, at the median.
+pub(crate) async fn timed_node_marks(world: World) -> World {
+    let workload = workload_without_replicas(&world).await;
+    let times = crash_each_worker(&world, &workload, |what| *what == Marked::Node).await;
+    let after_mark = median(times.iter().map(|(marked, freed)| *freed - *marked));
+    assert!(after_mark.unwrap() <= CLOSED_WITHIN, "{times:?}");
+    world
+}
+
+/// For each of three power losses, returns the time until the mark that frees 80 clients, and until the last is free.
+async fn crash_each_worker(
+    world: &World,
+    workload: &Workload,
+    frees_clients: fn(&Marked) -> bool,
+) -> Vec<(Duration, Duration)> {
+    let mut times = Vec::new();
     // The previous scenario's victim comes last: swimlet marks a node later within 30 s of its return.
     for node in (0..3).rev().map(|index| world.victim(index)) {
-        let trial = workload.connect(&world, node.name()).await;
+        let trial = workload.connect(world, node.name()).await;
+        world.wait_fresh_lease(&node).await;
         let crashed = cut_power(&node);
         let clients = trial.wait_recovered().await;
         // Five protocols, and two each of proxy modes, networks, routes and address families.
         assert_eq!(clients.len(), 80);
-        let marked = time_until_mark(&world, &node, crashed);
+        let mut marks = world.marks().into_iter();
+        let mark = marks.find(|mark| {
+            mark.node == node.name() && mark.at > crashed && frees_clients(&mark.what)
+        });
+        let marked = mark.expect("closed without a mark").at;
+        let marked = marked.duration_since(crashed).unsigned_abs();
         let (took, client) = slowest(&clients, |client| client.unblocked(crashed));
         eprintln!(
             "crash at {crashed}: marked after {marked:.1?}, last client freed after {took:.1?}: {client:?}"
         );
-        after_crash.push(took);
-        after_mark.push(took.checked_sub(marked).expect("closed before the mark"));
+        assert!(took >= marked, "closed before the mark");
+        times.push((marked, took));
         trial.affected.wait_closed().await;
-        power_on_and_end_order(&world, &node).await;
+        power_on_and_end_order(world, &node).await;
         trial.healthy.assert_working().await;
     }
-    for (times, limit) in [
-        (after_mark, CLOSED_WITHIN),
-        (after_crash, Duration::from_secs(8)),
-    ] {
-        assert!(*median(&times).unwrap() <= limit, "{times:?}");
-    }
-    world
+    times
 }
 
 /// The leader's node takes an API server with it. Until kube-proxy has caught up, a client that
@@ -138,14 +161,15 @@ pub(crate) async fn node_port(world: World) -> World {
     world
 }
 
-/// The pod is deleted as soon as its node is marked, as the fencer may do. Connections that the pod
+/// The pod is deleted as soon as its Node is marked, as the fencer may do. Connections that the pod
 /// had opened stay, because they may hold locks.
 pub(crate) async fn pod_deleted(world: World) -> World {
-    let (node, workload) = (world.victim(1), workload(&world).await);
+    let (node, workload) = (world.victim(1), workload_without_replicas(&world).await);
     let trial = workload.connect(&world, node.name()).await;
     let (victim, server) = (std::slice::from_ref(&trial.victim), &workload.survivor);
     Pool::open("accepted", 4, victim, &server.addresses, server).await;
     let pods = Api::<Pod>::namespaced(world.client.clone(), "default");
+    world.wait_fresh_lease(&node).await;
     world.cut_power(&node);
     let is_marked = async {
         while world.ready_condition(node.name()).await.unwrap().status == "True" {
@@ -172,7 +196,7 @@ pub(crate) async fn pod_deleted(world: World) -> World {
     world
 }
 
-/// A cloud deletes the Node right after its mark, before the cleaners have fetched the order.
+/// The Node is deleted right after the first order, before the cleaners have fetched the order.
 pub(crate) async fn node_deleted(world: World) -> World {
     let node = world.victim(2);
     let trial = workload(&world).await.connect(&world, node.name()).await;
@@ -198,7 +222,10 @@ pub(crate) async fn leader_changes(world: World) -> World {
     let trial = workload(&world).await.connect(&world, node.name()).await;
     signal_cleaners(&world, Signal::STOP);
     world.cut_power(&node);
-    world.wait_marked(node.name()).await;
+    wait_metric(&world.nodes[..1], ORDERED_ADDRESSES, |addresses| {
+        addresses > 0.0
+    })
+    .await;
     world.crash_member(Role::Aggregator, &leader).await;
     trial.affected.assert_open().await;
     signal_cleaners(&world, Signal::KILL);
@@ -237,16 +264,6 @@ fn slowest(clients: &[Client], time: impl Fn(&Client) -> Option<Duration>) -> (D
         .iter()
         .map(|client| (time(client).expect("it recovered after the crash"), client));
     times.max_by_key(|(time, _)| *time).unwrap()
-}
-
-fn time_until_mark(world: &World, node: &Node, crashed: Timestamp) -> Duration {
-    let mut writes = world.marking_writes().into_iter();
-    let mark = writes.rfind(|write| write.name == node.name() && write.code == 200);
-    mark.unwrap()
-        .received
-        .duration_since(crashed)
-        .try_into()
-        .unwrap()
 }
 
 /// Waits until kube-proxy on `node` has no rule for `server`, and returns when it last had one.

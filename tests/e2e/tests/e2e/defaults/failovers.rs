@@ -8,7 +8,7 @@ use kube::ResourceExt;
 use serde_json::{Value, json};
 use swimlet_e2e::connections::{Client, cut_power};
 use swimlet_e2e::fencing::{self, Bmcs, Kind, Workload};
-use swimlet_e2e::{NAMESPACE, Setup, World, median};
+use swimlet_e2e::{NAMESPACE, World, median};
 use swimlet_rig::{Node, consistently};
 use tokio::time::Instant;
 
@@ -31,7 +31,7 @@ enum Delay {
 const DELAYS: [Delay; 2] = [Delay::Zero, Delay::Default];
 
 pub(crate) async fn cluster_with_cleaner() -> World {
-    databases::cluster(Setup::new(6, 1).with_default_delay()).await
+    databases::cluster(&[]).await
 }
 
 pub(crate) async fn cluster() -> World {
