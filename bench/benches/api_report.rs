@@ -51,7 +51,7 @@ async fn measure() -> Value {
             (0..EACH).map(spec)
         })
         .collect();
-    let mut setup = Setup::new(0, 0).with_default_delay();
+    let mut setup = Setup::new(0, 0);
     setup.nodes.clone_from(&specs);
     setup.options.node_monitor_grace_period = GRACE;
     let world = World::start(setup, Mode::Enforce).await;

@@ -25,7 +25,7 @@ const STUCK_TRIALS: usize = 1;
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    let setup = || Setup::new(6, 3).with_default_delay();
+    let setup = || Setup::new(6, 3);
     let world = World::without_swimlet(setup()).await;
     let mut release = Release::current().clone();
     release.install.extend(cleaner_flags(Mode::Enforce));

@@ -51,7 +51,7 @@ struct Candidate {
 async fn main() -> ExitCode {
     let (tuned, tunings) = tune().await;
     let defaults = || Setup::new(NODES, CONTROL_PLANE_NODES);
-    let swimlet = start(defaults().with_default_delay(), true).await;
+    let swimlet = start(defaults(), true).await;
     let version = swimlet.world.client.apiserver_version().await;
     let runtime = tokio::runtime::Handle::current();
     let with_swimlet = tokio::task::spawn_blocking(move || runtime.block_on(swimlet.measure()));

@@ -38,7 +38,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 #[tokio::main]
 async fn main() -> ExitCode {
     let alone = World::without_swimlet(Setup::new(3, 0)).await;
-    let world = World::start(Setup::new(NODES, 1).with_default_delay(), Mode::Enforce).await;
+    let world = World::start(Setup::new(NODES, 1), Mode::Enforce).await;
     for world in [&alone, &world] {
         world.control_plane.install_csi_driver().await.unwrap();
     }

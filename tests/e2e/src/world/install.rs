@@ -51,12 +51,6 @@ impl Setup {
         }
     }
 
-    /// The same. Every cluster has the chart's default `nodeMarkDelay`.
-    #[must_use]
-    pub const fn with_default_delay(self) -> Self {
-        self
-    }
-
     /// The same with Kubernetes tuned for fast detection: a Lease renewal and a check every second.
     #[must_use]
     pub fn tuned(mut self, grace_period: Duration) -> Self {
