@@ -619,7 +619,7 @@ impl FakeCluster {
         self.writes.iter().filter(move |write| write.node == name)
     }
 
-    /// Each mark that was written for a node.
+    /// Each applied mark of a node.
     pub(super) fn marks(&self, name: &str) -> Vec<Mark> {
         self.writes_about(name).map(|write| write.mark).collect()
     }
