@@ -18,6 +18,8 @@ use workloads::{SPARE, VICTIM, WORKLOADS, lease_holder};
 
 /// An outage may differ from its estimate by half, and by at most this.
 const TOLERANCE_MAX_S: u64 = 15;
+/// Well below the tolerance of the shortest estimate, which is 2 s.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 const SINGLE: &str = "Deployment default/single";
 const SERVICE: &str = "Service default/spread";
 const LEASE: &str = "Lease default/elected";
@@ -135,18 +137,19 @@ async fn compare_with_power_cut(
     let limit_s = predicted.values().flatten().max().unwrap() + TOLERANCE_MAX_S;
     let leader = lease_holder(world).await.unwrap();
 
-    let (began, mut measured) = (Instant::now(), Outages::new());
+    let began = Instant::now();
     cut_power();
-    while began.elapsed().as_secs() <= limit_s {
-        for (name, works) in workload_states(world, &leader).await {
-            if !works {
-                measured.entry(name).or_default();
-            } else if let Some(back) = measured.get_mut(&name) {
-                back.get_or_insert(began.elapsed().as_secs());
-            }
-        }
-        sleep(Duration::from_secs(1)).await;
-    }
+    // A request to the dead webhook takes 2 s, which must not delay the other samples.
+    let webhook = async || {
+        let admitted = workloads::dry_run_through_webhook(world).await;
+        vec![(WEBHOOK.to_owned(), admitted.is_ok())]
+    };
+    let (mut measured, of_webhook) = tokio::join!(
+        measure(began, limit_s, async || workload_states(world, &leader)
+            .await),
+        measure(began, limit_s, webhook),
+    );
+    measured.extend(of_webhook);
     eprintln!("predicted {predicted:?}\nmeasured  {measured:?}");
     let pods = world.kubectl("get pods -o wide").await;
     assert!(predicted.keys().eq(measured.keys()), "{pods}");
@@ -162,7 +165,27 @@ async fn compare_with_power_cut(
     findings
 }
 
-/// Returns whether each workload works without the victim.
+/// Samples whether each of some workloads works, until `limit_s` after `began`.
+async fn measure(
+    began: Instant,
+    limit_s: u64,
+    states: impl AsyncFn() -> Vec<(String, bool)>,
+) -> Outages {
+    let mut measured = Outages::new();
+    while began.elapsed().as_secs() <= limit_s {
+        for (name, works) in states().await {
+            if !works {
+                measured.entry(name).or_default();
+            } else if let Some(back) = measured.get_mut(&name) {
+                back.get_or_insert(began.elapsed().as_secs());
+            }
+        }
+        sleep(SAMPLE_INTERVAL).await;
+    }
+    measured
+}
+
+/// Returns whether each workload but the webhook works without the victim.
 async fn workload_states(world: &World, old_leader: &str) -> Vec<(String, bool)> {
     let slices = Api::<EndpointSlice>::default_namespaced(world.client.clone());
     let params = ListParams::default().labels("kubernetes.io/service-name=spread");
@@ -179,10 +202,6 @@ async fn workload_states(world: &World, old_leader: &str) -> Vec<(String, bool)>
         (
             LEASE.to_owned(),
             lease_holder(world).await.unwrap() != old_leader,
-        ),
-        (
-            WEBHOOK.to_owned(),
-            workloads::dry_run_through_webhook(world).await.is_ok(),
         ),
     ];
     for (kind, name) in WORKLOADS {
