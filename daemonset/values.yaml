@@ -35,7 +35,7 @@ heartbeatRequests: always
 # status.nodeInfo.kubeProxyVersion, which the kubelet resets.
 nodeRequests: true
 # In enforce mode, take a failed control-plane node's pods out of their EndpointSlices, and do not wait for a new
-# controller manager. With false, the aggregators get no permissions on EndpointSlices or Services.
+# controller manager. With false, the aggregators lose the permission to change EndpointSlices.
 markEndpoints: true
 # Set the replicas that swimlet marked back to Ready if their host returns before its Node is marked. With false, only
 # their kubelet does that, and the aggregators lose the permission.

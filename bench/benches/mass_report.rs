@@ -1,8 +1,10 @@
 //! Fails 1,667 of 5,000 Nodes at once, with ten pods each, on a real API server.
 //!
 //! `just report mass` writes `target/reports/mass.json`: the Kubernetes client's write rate compared
-//! with a plain loop of the same requests, the order of the writes, and the cost of the Node watch. It
-//! enforces no limits.
+//! with a plain loop of the same requests, and the cost of the Node watch. It enforces no limits.
+//!
+//! Each pod is a replica, so the first step reads its Service and marks it. The Nodes follow all at once,
+//! which is the worst case for their writer.
 //!
 //! The cluster has the `large` overlay and 500 other clients that watch all Nodes. The leader uses
 //! the shipped election timing and is idle for a minute before the failure, so that its API priority
@@ -33,12 +35,13 @@ use futures::{AsyncBufRead, StreamExt, stream};
 use http::Request;
 use http::header::ACCEPT;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::Client;
 use kube::api::{Api, ListParams, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 use swimlet_cluster::{Clients, Mode, Source, Timing};
-use swimlet_judge::{Input, NodeSeen, WriteOutcome};
+use swimlet_demo::create_service;
+use swimlet_judge::{Input, NodeSeen, PodOrder, WriteOutcome};
 use swimlet_report::Run;
 use swimlet_rig::{ControlPlane, Options, User};
 use tokio::task::JoinSet;
@@ -47,7 +50,7 @@ use tokio::time::Instant;
 use swimlet_fixtures::control_plane::{
     aggregator, apply, base, clients, control_plane, make_pod, metric,
 };
-use swimlet_fixtures::kube_client::{Running, config, decision, until};
+use swimlet_fixtures::kube_client::{Running, basis, config, decision, until};
 
 const NODES: usize = 5_000;
 /// Other clients that watch all Nodes, as some network plugins do from every node.
@@ -107,14 +110,20 @@ async fn measure() -> Value {
     let fell = nodes.div_ceil(3);
     let (fallen, others) = names.split_at(fell);
     side_by_side(&names, async |name| make_node(&admin, name).await).await;
-    let pods: Vec<(&str, String)> = fallen
+    let apps = Vec::from_iter((0..PODS_EACH).map(|index| format!("web-{index}")));
+    let pods = fallen
         .iter()
-        .flat_map(|node| (0..PODS_EACH).map(move |pod| (node.as_str(), format!("{node}-{pod}"))))
-        .collect();
-    side_by_side(&pods, async |(node, pod)| {
-        make_pod(&admin, node, pod, Some("True")).await
+        .flat_map(|node| apps.iter().map(move |app| (node, app)));
+    let pods = Vec::from_iter(pods);
+    side_by_side(&pods, async |(node, app)| {
+        make_replica(&admin, node, app).await
     })
     .await;
+    for app in &apps {
+        // The endpoints on the other Nodes need no pods.
+        let selector = json!({ "app": app });
+        (create_service(admin.clone(), app, &selector, &names).await).unwrap();
+    }
     println!("created {nodes} Nodes and {} pods", pods.len());
 
     let watches = watch_nodes(&admin, watchers).await;
@@ -140,8 +149,7 @@ async fn measure() -> Value {
         "bare_loop_nodes_per_second": bare,
         "of_the_bare_loop": written / bare,
         "all_pods_marked_ms": measured.pods.as_millis() as u64,
-        "pods_per_second": rate(pods.len(), measured.pods.saturating_sub(measured.nodes)),
-        "order": order(&cluster),
+        "pods_per_second": rate(pods.len(), measured.pods),
         "in_tree": in_tree().await,
         "watching": watching,
     })
@@ -219,7 +227,7 @@ async fn open_watch(admin: &Client) -> Pin<Box<dyn AsyncBufRead + Send>> {
 struct Fell {
     /// The time from the decisions until the last Node is marked.
     nodes: Duration,
-    /// The time from the decisions until the last pod is marked.
+    /// The time from the first step's orders until the last pod is marked.
     pods: Duration,
     /// The seats of swimlet's priority level just before the failure.
     seats: f64,
@@ -227,11 +235,12 @@ struct Fell {
     watchers_charged: f64,
     /// The total time that swimlet's requests waited for seats.
     queued_s: f64,
-    /// How often the leader lost its Lease, from the start of the idle period until the last pod was marked.
+    /// How often the leader lost its Lease, from the start of the idle period until the last Node was marked.
     leadership_lost: usize,
 }
 
-/// Idles, and then submits the decisions for all these Nodes at once, as the judge does when a zone fails.
+/// Idles, and then orders the first step for all these Nodes at once, as the judge does when a zone fails. Then it
+/// submits their decisions.
 async fn fall(cluster: &ControlPlane, names: &[String]) -> Fell {
     let admin = cluster.client(&User::Admin).await.unwrap();
     let mut config = config("agg-0", Mode::Enforce);
@@ -251,6 +260,8 @@ async fn fall(cluster: &ControlPlane, names: &[String]) -> Fell {
     let seats = metric(&admin, seats).await;
 
     let began = Instant::now();
+    leadership_lost += mark_replicas(&mut kube, names.iter().map(|name| &seen[name])).await;
+    let (pods, began) = (began.elapsed(), Instant::now());
     for name in names {
         kube.decide(decision(&seen[name]));
     }
@@ -277,13 +288,6 @@ async fn fall(cluster: &ControlPlane, names: &[String]) -> Fell {
     println!("{} Nodes are marked after {nodes:.1?}", names.len());
     let charged = r#"apiserver_flowcontrol_watch_count_samples_sum{flow_schema="swimlet","#;
     let watchers_charged = metric(&admin, charged).await / names.len() as f64;
-    let stats = kube.handle.stats().pods.clone();
-    let all = (names.len() * PODS_EACH) as u64;
-    let marked = until("all pods are marked", async || {
-        stats.marked.load(Ordering::Relaxed) >= all
-    });
-    leadership_lost += losses_during(&mut kube, marked).await;
-    let pods = began.elapsed();
     kube.stopped().await.unwrap();
     let queued = "apiserver_flowcontrol_request_wait_duration_seconds_sum";
     let queued = format!(r#"{queued}{{execute="true",flow_schema="swimlet","#);
@@ -295,6 +299,19 @@ async fn fall(cluster: &ControlPlane, names: &[String]) -> Fell {
         queued_s: metric(&admin, &queued).await,
         leadership_lost,
     }
+}
+
+/// Runs the first step on these nodes, and counts the losses of leadership.
+async fn mark_replicas(kube: &mut Running, nodes: impl Iterator<Item = &NodeSeen>) -> usize {
+    let (stats, mut all) = (kube.handle.stats().pods.clone(), 0);
+    for seen in nodes {
+        kube.order_with(&seen.node, PodOrder::MarkReplicas, basis(seen));
+        all += PODS_EACH as u64;
+    }
+    let marked = until("all pods are marked", async || {
+        stats.marked.load(Ordering::Relaxed) >= all
+    });
+    losses_during(kube, marked).await
 }
 
 /// Reads the judge's inputs until `work` ends, and counts the losses of leadership.
@@ -344,32 +361,6 @@ async fn bare_loop(client: &Client, names: &[String]) -> Duration {
     })
     .await;
     began.elapsed()
-}
-
-/// Counts the pod patches and Events that preceded the last Node patch, from the API server's audit log.
-fn order(cluster: &ControlPlane) -> Value {
-    let events = cluster.audit().unwrap();
-    let times_of = |resource: &str, verb: &str| {
-        let requests = events.iter().filter(|event| {
-            event.user == aggregator().username()
-                && event.user_agent.starts_with("swimlet")
-                && event.resource == resource
-                && event.verb == verb
-                && event.code < 300
-        });
-        requests.map(|event| event.received).collect::<Vec<_>>()
-    };
-    let nodes = times_of("nodes", "patch");
-    let last_node = nodes.iter().max().copied();
-    let before = |others: Vec<Timestamp>| {
-        let early = others.iter().filter(|at| Some(**at) < last_node);
-        json!({ "all": others.len(), "before_the_last_node": early.count() })
-    };
-    json!({
-        "nodes": nodes.len(),
-        "pods": before(times_of("pods", "patch")),
-        "events": before(times_of("events", "create")),
-    })
 }
 
 /// Watches the same Nodes in a separate process, and returns that process's resource use.
@@ -438,6 +429,17 @@ async fn make_node(admin: &Client, name: &str) {
     let params = PatchParams::default();
     let status = Patch::Strategic(status);
     nodes.patch_status(name, &params, &status).await.unwrap();
+}
+
+/// Creates a Ready pod of the ReplicaSet `app`.
+async fn make_replica(admin: &Client, node: &str, app: &str) {
+    let name = format!("{app}-{node}");
+    make_pod(admin, node, &name, Some("True")).await;
+    let owner = json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": app, "uid": app, "controller": true});
+    let patch =
+        Patch::Merge(json!({"metadata": {"labels": {"app": app}, "ownerReferences": [owner]}}));
+    let pods = Api::<Pod>::default_namespaced(admin.clone());
+    (pods.patch(&name, &PatchParams::default(), &patch).await).unwrap();
 }
 
 async fn side_by_side<'a, T>(items: &'a [T], work: impl AsyncFn(&'a T)) {

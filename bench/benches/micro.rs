@@ -231,6 +231,7 @@ fn node(index: u64) -> NodeSeen {
             ours: false,
         }),
         hold: false,
+        cordoned: false,
         deleting: false,
         lifecycle: Vec::new(),
         agentless: false,

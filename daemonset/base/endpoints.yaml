@@ -10,7 +10,7 @@ rules:
     verbs: [get]
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
-    verbs: [list, patch]
+    verbs: [patch]
   # OpenShift requires this for any change to a slice with pod addresses. It allows no request by itself.
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices/restricted]

@@ -37,12 +37,15 @@ rules:
   - apiGroups: [""]
     resources: [pods/status]
     verbs: [patch]
-  # Find out which of those pods are replicas. Without this, all of them wait for their Node's mark.
-  - apiGroups: [apps]
-    resources: [replicasets, daemonsets]
-    verbs: [get]
+  # Find out which of those pods their Services can spare. Without these three rules, the pods wait for their Node.
   - apiGroups: [""]
-    resources: [replicationcontrollers]
+    resources: [services]
+    verbs: [list]
+  - apiGroups: [discovery.k8s.io]
+    resources: [endpointslices]
+    verbs: [list]
+  - apiGroups: [apps]
+    resources: [daemonsets]
     verbs: [get]
   # Read individual node Leases, which swimlet never writes.
   - apiGroups: [coordination.k8s.io]

@@ -1,4 +1,4 @@
-"""Switches off each condition of the rules, the facts, the gate and the pod marker, and lists those that no test notices.
+"""Switches off each condition of the rules, the facts, the gate and the pod controller, and lists those that no test notices.
 
 A survivor is a finding to read, and does not fail the run. Its condition may be redundant, may only save time, or may
 be guarded by a simulator scenario, which this script does not run. Add a test only for a behaviour that a user relies
@@ -27,7 +27,7 @@ from tree_sitter import Language, Node, Parser
 CRATES = Path("crates/detection")
 # The mutated files of each crate, and the test targets that face their mutants, the cheapest first.
 MUTATED = {
-    "judge": ("rules.rs", "rules/**/*.rs", "facts.rs", "facts/**/*.rs", "judge/gate.rs", "judge/pod_*.rs"),
+    "judge": ("rules.rs", "rules/**/*.rs", "facts.rs", "facts/**/*.rs", "judge/gate.rs", "judge/pod_*.rs", "judge/second_step.rs"),
     "client": ("pods.rs", "pods/**/*.rs"),
 }
 TESTS = {"judge": ("--lib", "--test=judge"), "client": ("--lib",)}

@@ -21,6 +21,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, Time};
 use kube::Client;
 use serde_json::{Value, json};
 use swimlet_agent::{Enroller, EnrolmentFiles, Spec};
+use swimlet_demo::create_service;
 use swimlet_member::Lifetimes;
 use swimlet_protocol::Zone;
 use swimlet_rig::{ControlPlane, User};
@@ -389,18 +390,19 @@ fn replica_set_of(index: usize, nodes: usize) -> usize {
     index * (nodes / REPLICAS_EACH).max(1) / nodes
 }
 
-/// No controller runs, so each ReplicaSet keeps the status that it has with all pods Ready.
+/// Each gets a Service, without which its pods would wait for their Nodes.
 async fn create_replica_sets(admin: &Rest, nodes: usize) -> Result<Vec<Value>> {
-    let indexes = Vec::from_iter((0..nodes).map(|index| replica_set_of(index, nodes)));
+    let (indexes, set_of) = (Vec::from_iter(0..nodes), |it: &usize| {
+        replica_set_of(*it, nodes)
+    });
     let mut sets = Vec::new();
-    for pods in indexes.chunk_by(usize::eq) {
-        let name = format!("web-{}", pods[0]);
-        let set = objects::replica_set(&name, pods.len());
+    for hosts in indexes.chunk_by(|one, next| set_of(one) == set_of(next)) {
+        let name = format!("web-{}", sets.len());
+        let set = objects::replica_set(&name, hosts.len());
+        let selector = &set["spec"]["selector"]["matchLabels"];
+        let hosts = Vec::from_iter(hosts.iter().copied().map(node_name));
+        create_service(admin.client.clone(), &name, selector, &hosts).await?;
         sets.push(admin.create(REPLICA_SETS, set).await?);
-        let status = objects::replica_set_status(pods.len());
-        admin
-            .patch_status(&format!("{REPLICA_SETS}/{name}"), status)
-            .await?;
     }
     Ok(sets)
 }

@@ -1,4 +1,4 @@
-# swimlet leaves EndpointSlices to the controller manager, and has no permissions on them or on Services.
+# swimlet leaves EndpointSlices to the controller manager, and has no permission to change them.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:

@@ -307,6 +307,11 @@ impl FakeApi {
         self.shared.faults.delay(matcher, delay);
     }
 
+    /// Carries out the next matching request, and never responds to it.
+    pub fn lose_response(&self, matcher: Matcher) {
+        self.shared.faults.lose_response(matcher);
+    }
+
     /// Removes all injected answers and delays; holds remain.
     pub fn clear_answers(&self) {
         self.shared.faults.clear_answers();
@@ -481,6 +486,7 @@ fn create_namespace(store: &Store, name: &str) -> Result<(), ApiError> {
         namespace: String::new(),
         name: String::new(),
         status: false,
+        manager: String::new(),
     };
     write::create(store, place, json!({"metadata": {"name": name}})).map(drop)
 }

@@ -272,6 +272,8 @@ const FAULTS_MAX: usize = 1_024;
 #[derive(Default)]
 pub(crate) struct Faults {
     waiting: Mutex<Vec<(Matcher, Waiting)>>,
+    /// Each loses the response to one request.
+    losses: Mutex<Vec<Matcher>>,
     dropped: AtomicU64,
 }
 
@@ -312,6 +314,17 @@ impl Faults {
 
     pub(crate) fn delay(&self, matcher: Matcher, delay: Duration) {
         self.add(matcher, Waiting::Delay(delay));
+    }
+
+    pub(crate) fn lose_response(&self, matcher: Matcher) {
+        lock(&self.losses).push(matcher);
+    }
+
+    /// Returns whether the response to this request is never sent.
+    pub(crate) fn loses_response(&self, request: &RequestRecord) -> bool {
+        let mut losses = lock(&self.losses);
+        let index = losses.iter().position(|matcher| matcher.matches(request));
+        index.map(|index| losses.remove(index)).is_some()
     }
 
     pub(crate) fn clear_answers(&self) {

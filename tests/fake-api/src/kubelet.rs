@@ -478,6 +478,7 @@ impl Agent {
                 "status": {
                     "phase": "Running",
                     "conditions": [
+                        {"type": "ContainersReady", "status": "True", "lastTransitionTime": self.pods_ready_at},
                         {"type": "Ready", "status": "True", "lastProbeTime": null, "reason": null, "message": null,
                          "lastTransitionTime": self.pods_ready_at},
                     ],

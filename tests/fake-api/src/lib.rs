@@ -25,6 +25,9 @@
 //!   a PUT creates missing Leases and Events only.
 //! - **Strategic merge patch** with the merge keys of `k8s.io/api` and its directives (`$patch`, `$setElementOrder`,
 //!   `$deleteFromPrimitiveList`, `$retainKeys`); JSON merge patch, which replaces lists.
+//! - **Lists** take field selectors, and label selectors with equality, sets and existence. They are paged by `limit`,
+//!   except at resource version 0.
+//! - **`managedFields`** name the manager that last changed each field of a Pod's conditions.
 //! - **Watches** start with the current state, or with the changes after a given version. An object that starts or stops
 //!   matching a selector is sent as `ADDED` or `DELETED`. Bookmarks, watch-lists (`sendInitialEvents`) and
 //!   `timeoutSeconds` are supported. A version older than the history gets 410 as an `ERROR` event.
@@ -41,9 +44,10 @@
 //!   `subjectaccessreviews` allow everything, and `selfsubjectaccessreviews` are not served (404).
 //! - The pod proxy takes a port number, not a name, goes to loopback addresses too, and speaks plain HTTP.
 //! - A JSON patch may only `test`, and `add` to an object (else 422).
-//! - No server-side apply (415), hence no `managedFields`; no `dryRun`; a `labelSelector` may only
-//!   ask for equality (else 400).
-//! - Lists are not paginated: `limit` is ignored, `continue` refused (400), `resourceVersionMatch=Exact` too.
+//! - No server-side apply (415) and no `dryRun`. Only a Pod's conditions have `managedFields`. Their entries have no
+//!   time, and a client cannot set them.
+//! - The later pages of a list show the newest state, not that of the first page. `resourceVersionMatch=Exact` is
+//!   refused (400), and so is a label selector with `<` or `>`.
 //! - Resource version 0 reads the newest state, never an older cache; a list that must be newer than the newest version
 //!   is refused at once (504) instead of after three seconds.
 //! - Deletion is immediate: no grace period, finalizers or garbage collection, so a Lease outlives its Node. Namespaces
@@ -63,7 +67,9 @@ mod faults;
 mod ids;
 mod json_patch;
 mod kubelet;
+mod labels;
 mod listen;
+mod managed_fields;
 mod patch;
 mod query;
 mod requests;

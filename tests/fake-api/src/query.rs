@@ -6,9 +6,11 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::error::ApiError;
+use crate::labels::Requirement;
 use crate::resource::Resource;
+use crate::store::ObjectKey;
 
-/// `metav1.ListOptions` as the query string spells them.
+/// `metav1.ListOptions` as the query string spells them, and the one option of a write that is served.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct RawListOptions {
@@ -20,6 +22,8 @@ pub(crate) struct RawListOptions {
     allow_watch_bookmarks: Option<String>,
     send_initial_events: Option<String>,
     timeout_seconds: Option<u64>,
+    pub(crate) field_manager: Option<String>,
+    limit: Option<usize>,
     #[serde(rename = "continue")]
     continue_token: Option<String>,
 }
@@ -34,15 +38,14 @@ pub(crate) struct ListOptions {
     /// A watch-list: the current state, a bookmark that marks its end, then the changes (KEP-3157).
     pub(crate) initial_events: bool,
     pub(crate) timeout: Option<Duration>,
+    /// The most items in one page of a list.
+    pub(crate) limit: usize,
+    /// The version of the list's first page, and the last object of the previous one.
+    pub(crate) continues: Option<(u64, ObjectKey)>,
 }
 
 impl ListOptions {
     pub(crate) fn parse(resource: Resource, raw: &RawListOptions) -> Result<Self, ApiError> {
-        if given(&raw.continue_token).is_some() {
-            return Err(ApiError::bad_request(
-                "continue key is not valid: the fake API server does not paginate lists",
-            ));
-        }
         if raw.resource_version_match.as_deref() == Some("Exact") {
             return Err(ApiError::bad_request(
                 "resourceVersionMatch=Exact is not supported by the fake API server: use NotOlderThan",
@@ -54,9 +57,13 @@ impl ListOptions {
         });
         let fields = raw.field_selector.as_deref().unwrap_or_default();
         let mut selector = FieldSelector::parse(resource, fields)?;
-        selector.labels = parse_labels(raw.label_selector.as_deref().unwrap_or_default())?;
+        selector.labels = Requirement::parse_all(given(&raw.label_selector).unwrap_or_default())?;
+        // The watch cache ignores the limit (`computeListLimit`).
+        let is_paged = |limit: &usize| *limit > 0 && given(&raw.resource_version) != Some("0");
         Ok(Self {
             selector,
+            limit: raw.limit.filter(is_paged).unwrap_or(usize::MAX),
+            continues: given(&raw.continue_token).map(parse_token).transpose()?,
             version: version.transpose()?.filter(|version| *version != 0),
             bookmarks: flag(&raw.allow_watch_bookmarks),
             initial_events: flag(&raw.send_initial_events),
@@ -74,11 +81,11 @@ impl RawListOptions {
     }
 }
 
-/// A conjunction of `path=value` and `path!=value`, and of `label=value`.
+/// A conjunction of `path=value` and `path!=value`, and of a label selector.
 #[derive(Debug, Default)]
 pub(crate) struct FieldSelector {
     terms: Vec<Term>,
-    labels: Vec<(String, String)>,
+    labels: Vec<Requirement>,
 }
 
 #[derive(Debug)]
@@ -134,8 +141,7 @@ impl FieldSelector {
     /// An absent field counts as empty, and as `false` for the one boolean.
     pub(crate) fn matches(&self, object: &Value) -> bool {
         let labels = &object["metadata"]["labels"];
-        let labelled = |(key, value): &(String, String)| labels[key] == value.as_str();
-        self.labels.iter().all(labelled)
+        self.labels.iter().all(|term| term.matches(labels))
             && self.terms.iter().all(|term| {
                 let field = term
                     .path
@@ -152,17 +158,24 @@ impl FieldSelector {
     }
 }
 
-fn parse_labels(text: &str) -> Result<Vec<(String, String)>, ApiError> {
-    let terms = text.split(',').filter(|term| !term.is_empty());
-    let parse = |term: &str| match term.split_once('=') {
-        Some((key, value)) if !key.ends_with('!') && !term.contains(['(', ' ']) => {
-            Ok((key.to_owned(), value.trim_start_matches('=').to_owned()))
-        }
-        _ => Err(ApiError::bad_request(format!(
-            "labelSelector {term:?} is not supported by the fake API server: use label=value"
-        ))),
-    };
-    terms.map(parse).collect()
+/// Returns the token for the page after `last`, in a list of this version.
+pub(crate) fn continue_token(version: u64, last: &Value) -> String {
+    let (namespace, name) = key_of(last);
+    format!("{version}/{namespace}/{name}")
+}
+
+/// Returns an object's namespace and name, by which a list is sorted.
+pub(crate) fn key_of(object: &Value) -> (&str, &str) {
+    let text = |field| object["metadata"][field].as_str().unwrap_or_default();
+    (text("namespace"), text("name"))
+}
+
+fn parse_token(token: &str) -> Result<(u64, ObjectKey), ApiError> {
+    let parsed = token.split_once('/').and_then(|(version, key)| {
+        let (namespace, name) = key.split_once('/')?;
+        Some((version.parse().ok()?, (namespace.into(), name.into())))
+    });
+    parsed.ok_or_else(|| ApiError::bad_request("continue key is not valid"))
 }
 
 fn given(option: &Option<String>) -> Option<&str> {

@@ -16,7 +16,8 @@ use tokio_util::sync::CancellationToken;
 use crate::access;
 use crate::error::{ApiError, json_response};
 use crate::faults::{Fault, Faults};
-use crate::query::{ListOptions, RawListOptions};
+use crate::managed_fields::manager_of;
+use crate::query::{ListOptions, RawListOptions, continue_token, key_of};
 use crate::requests::{RequestLog, RequestRecord, Verb};
 use crate::resource::{Endpoint, Resource, Target};
 use crate::store::Store;
@@ -61,7 +62,7 @@ pub(crate) async fn handle(State(shared): State<Arc<Shared>>, request: Request) 
         return ApiError::method_not_supported(&target.plural, parts.method.as_str())
             .into_response();
     };
-    let mut record = RequestRecord {
+    let record = RequestRecord {
         verb,
         resource: target.plural.clone(),
         subresource: target.subresource.clone(),
@@ -93,16 +94,13 @@ pub(crate) async fn handle(State(shared): State<Arc<Shared>>, request: Request) 
             }
         },
     };
-    record.code = response.status().as_u16();
-    tracing::debug!(request = %record, "answered");
-    shared.requests.push(record);
-    response
+    finish(&shared, record, response).await
 }
 
 /// Handles token requests, token and access reviews, and the pod proxy.
 async fn vouch(shared: &Shared, call: &access::Call, parts: &Parts, body: Body) -> Response {
     let user_agent = text_of(&parts.headers, header::USER_AGENT);
-    let mut record = call.record(&parts.method, user_agent);
+    let record = call.record(&parts.method, user_agent);
     let response = match read_body(body).await {
         Err(refusal) => refusal.into_response(),
         Ok(body) => match meet_fault(shared, &record).await {
@@ -119,9 +117,18 @@ async fn vouch(shared: &Shared, call: &access::Call, parts: &Parts, body: Body) 
             },
         },
     };
+    finish(shared, record, response).await
+}
+
+/// Logs a request that has been carried out, and returns its response unless a fault loses it.
+async fn finish(shared: &Shared, mut record: RequestRecord, response: Response) -> Response {
     record.code = response.status().as_u16();
     tracing::debug!(request = %record, "answered");
+    let is_lost = shared.faults.loses_response(&record);
     shared.requests.push(record);
+    if is_lost {
+        shared.stopping.cancelled().await;
+    }
     response
 }
 
@@ -192,6 +199,7 @@ impl Call<'_> {
             namespace: self.target.namespace.clone().unwrap_or_default(),
             name: self.target.name.clone().unwrap_or_default(),
             status: self.target.subresource.is_some(),
+            manager: self.manager(raw),
         };
         match self.verb {
             Verb::List => self.list(endpoint, raw),
@@ -235,8 +243,6 @@ impl Call<'_> {
         }
     }
 
-    /// Lists are given whole: `limit` is taken as the upper bound that the real server may ignore too (it does for
-    /// lists from its watch cache), so no continue token is ever given out.
     fn list(&self, endpoint: Endpoint, raw: &RawListOptions) -> Result<Response, ApiError> {
         let options = ListOptions::parse(endpoint.resource, raw)?;
         let (version, objects) = self.shared.store.list(
@@ -247,14 +253,20 @@ impl Call<'_> {
         if let Some(wanted) = options.version.filter(|wanted| *wanted > version) {
             return Err(ApiError::version_in_the_future(wanted, version));
         }
-        let selected = objects
-            .iter()
-            .filter(|object| options.selector.matches(object));
-        let items: Vec<Value> = selected.map(|object| endpoint.outward(object)).collect();
-        let list = json!({
-            "kind": format!("{}List", endpoint.kind), "apiVersion": endpoint.group_version,
-            "metadata": {"resourceVersion": version.to_string()}, "items": items,
+        let (version, (namespace, name)) =
+            options.continues.unwrap_or((version, Default::default()));
+        let start = objects.partition_point(|object| key_of(object) <= (&*namespace, &*name));
+        let mut selected = (objects[start..].iter()).filter(|it| options.selector.matches(it));
+        let page = selected.by_ref().take(options.limit);
+        let items: Vec<Value> = page.map(|object| endpoint.outward(object)).collect();
+        let mut metadata = json!({"resourceVersion": version.to_string()});
+        if let Some(last) = selected.next().and(items.last()) {
+            metadata["continue"] = continue_token(version, last).into();
+        }
+        let mut list = json!({
+            "kind": format!("{}List", endpoint.kind), "apiVersion": endpoint.group_version, "metadata": metadata,
         });
+        list["items"] = items.into();
         Ok(json_response(StatusCode::OK, &list))
     }
 
@@ -313,6 +325,11 @@ impl Call<'_> {
             "" | "application/json" => parse(body),
             _ => Err(ApiError::unsupported_media_type(&["application/json"])),
         }
+    }
+
+    fn manager(&self, raw: &RawListOptions) -> String {
+        let user_agent = text_of(self.headers, header::USER_AGENT);
+        manager_of(raw.field_manager.as_deref(), user_agent)
     }
 
     fn media_type(&self) -> &str {

@@ -11,7 +11,7 @@ use crate::error::ApiError;
 use crate::ids::SplitMix64;
 use crate::resource::{Endpoint, Resource};
 use crate::store::{ObjectKey, Store};
-use crate::{json_patch, patch};
+use crate::{json_patch, managed_fields, patch};
 
 const NO_SUBDOMAIN: &str = "Invalid value: a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.'";
 
@@ -48,6 +48,8 @@ pub(crate) struct Place {
     pub(crate) namespace: String,
     pub(crate) name: String,
     pub(crate) status: bool,
+    /// The writer's name in `managedFields`.
+    pub(crate) manager: String,
 }
 
 impl Place {
@@ -271,6 +273,9 @@ fn succeed(place: &Place, current: &Value, mut next: Value) -> Result<Value, Api
         let generation = current["metadata"]["generation"].as_u64().unwrap_or(0);
         let is_changed = next["spec"] != current["spec"];
         next["metadata"]["generation"] = (generation + u64::from(is_changed)).into();
+    }
+    if resource == Resource::Pods {
+        managed_fields::update(current, &mut next, &place.manager);
     }
     validate(place, &next)?;
     Ok(next)

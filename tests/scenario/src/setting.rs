@@ -37,6 +37,23 @@ pub enum Feature {
         /// The time that it takes for each request.
         latency: Span,
     },
+    /// A further Service, which selects the first replica of each of these nodes.
+    Service {
+        /// Whether it has `internalTrafficPolicy: Local`.
+        #[serde(default)]
+        node_local: bool,
+    },
+    /// The readiness probe of that replica fails on these nodes.
+    FailingProbe,
+    /// An admission webhook on the statuses of these nodes' workload pods. It applies only to swimlet's patches.
+    PodWebhook {
+        /// The time that it takes for each patch.
+        #[serde(default)]
+        latency: Span,
+        /// Whether it then denies the patch.
+        #[serde(default)]
+        denies: bool,
+    },
     /// An agent image that cannot be pulled. An agent that stops on these nodes does not start again
     /// until the setting ends, and its pod's status says so. Without it, that status stays running.
     FailingPull {

@@ -18,13 +18,13 @@ use crate::env::Env;
 use crate::event::{Event, Operation, PodStatus, Reply, Request, WatchEvent};
 use crate::fault_count::FaultCount;
 use crate::host::Stalled;
-use crate::record::{MemberId, NodeId, PodWrite, What};
+use crate::record::{MemberId, NodeId, What};
 use pods::AgentPods;
 use sessions::Sessions;
 use store::{NewNode, Reported, Store};
 use swimlet_scenario::Span;
+pub(crate) use workloads::REPLICAS;
 use workloads::Workloads;
-pub(crate) use workloads::{Pod, REPLICAS};
 
 /// The period of the node lifecycle controller.
 pub(crate) const MONITOR_PERIOD: Duration = Duration::from_secs(5);
@@ -186,7 +186,7 @@ impl ApiServer {
             let was_ready = !self.store.announces_shutdown(node);
             if !self.is_down() && self.store.mark_if_expired(node, env.now(), grace) {
                 if was_ready {
-                    self.write_pods(env.now(), node, PodWrite::InTreeMark);
+                    self.mark_pods(env.now(), node);
                 }
                 env.record(What::InTree { node });
                 self.publish_node(env, node);

@@ -1,6 +1,6 @@
 //! An aggregator's Kubernetes client: its watch, its candidacy, its Lease reads and its writes.
 //!
-//! The election, the Lease observer, the writer, the pod marker and all limits are those of
+//! The election, the Lease observer, the writer, the pod controller and all limits are those of
 //! `swimlet-client`. Only the calls around them are modelled.
 
 mod attempt;
@@ -9,7 +9,6 @@ mod connections;
 mod election;
 mod gate;
 mod pods;
-mod restores;
 mod watch;
 mod writes;
 
@@ -37,7 +36,7 @@ use attempt::Attempt;
 use calls::InFlight;
 use connections::{Connections, Pool, Status};
 use election::Elector;
-use pods::PodMarker;
+use pods::PodDriver;
 use watch::NodeWatch;
 
 /// The timeout of every call but a list.
@@ -59,7 +58,7 @@ pub(crate) struct KubeClient {
     lease_reads: VecDeque<NodeRef>,
     lease_reads_in_flight: usize,
     writes: Schedule,
-    pods: PodMarker,
+    pods: PodDriver,
     gate: gate::Gate,
     /// The mode of each node's latest decision, which is the one that `writes` keeps.
     modes: BTreeMap<NodeName, Mode>,
@@ -145,7 +144,7 @@ impl KubeClient {
             lease_reads: VecDeque::new(),
             lease_reads_in_flight: 0,
             writes: Schedule::new(now, Arc::default(), seed),
-            pods: PodMarker::new(now, seed),
+            pods: PodDriver::new(now, seed),
             gate: gate::Gate::default(),
             modes: BTreeMap::new(),
         }
@@ -181,6 +180,10 @@ impl KubeClient {
                 let connected = self.watch_is_connected(env, api);
                 tasks.extend(self.watch.receive(*event, connected).map(Task::Apply));
             }
+            ClientEvent::PodReport(node, report) => {
+                let node = *node;
+                tasks.push(Task::Notify(Input::Pods { node, report }));
+            }
             // Timers are not cancelled, so this one may have been replaced.
             ClientEvent::Poll if self.next_poll.is_some_and(|next| next > now) => {}
             ClientEvent::Poll => {
@@ -212,12 +215,12 @@ impl KubeClient {
         let (member, now) = (self.me, self.now(env));
         let task = match it {
             AggregatorOutput::Decide(decision) => Some(self.queue_write(env, *decision)),
-            AggregatorOutput::Pods(node, order) => {
-                self.update_pods(env, |marks, now| marks.set_order(now, &node, order));
+            AggregatorOutput::Pods(node, order, basis) => {
+                self.update_pods(env, |pods, now| pods.set_order(now, &node, order, *basis));
                 None
             }
             AggregatorOutput::OpenCases(nodes) => {
-                self.update_pods(env, |marks, now| marks.set_open_cases(now, nodes));
+                self.update_pods(env, |pods, now| pods.set_open_cases(now, nodes));
                 None
             }
             AggregatorOutput::ReadLease(node) => Some(self.queue_lease_read(node)),
@@ -278,14 +281,10 @@ impl KubeClient {
             };
             let tasks = match task {
                 Task::Notify(input) => {
-                    match &input {
-                        Input::Leadership(leads) => {
-                            env.recorder.record_leadership(env.now(), self.me, *leads)
-                        }
-                        Input::Node(seen) => self.pods.marks.node_updated(now, seen),
-                        Input::NodeGone(node) => self.pods.marks.node_removed(node),
-                        _ => {}
+                    if let Input::Leadership(leads) = input {
+                        env.recorder.record_leadership(env.now(), self.me, leads);
                     }
+                    self.pods.observe(now, &input);
                     return Some(input);
                 }
                 Task::Poll => self.poll(env, api),
@@ -442,9 +441,6 @@ impl KubeClient {
         }
         let (reported, elector) = (&mut self.reported, &self.elector);
         let api = elector.api_health();
-        if let Some(health) = api {
-            self.pods.marks.set_api_health(now, health);
-        }
         let inputs = [
             api.and_then(|health| changed(&mut reported.api, health))
                 .map(Input::Api),

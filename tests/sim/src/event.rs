@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 
 use swimlet_client::{ElectionAction, LeaseSeen, Look};
 use swimlet_judge::{
-    AgentPod, Decision, HeartbeatRequest, LeaseRead, NodeRef, NodeSeen, Routes, WriteOutcome,
+    AgentPod, Decision, HeartbeatRequest, LeaseRead, NodeRef, NodeSeen, PodReport, Routes,
+    WriteOutcome,
 };
 use swimlet_protocol::{Moment, NodeName, PortAnswer};
 
@@ -26,7 +27,7 @@ pub(crate) enum Event {
     Wake(MemberId),
     /// A process that was frozen or busy can run again.
     Resume(MemberId),
-    /// An aggregator's pod marker has work to do.
+    /// An aggregator's pod controller has work to do.
     PollPods(MemberId),
     /// A packet arrives at the host of `to`.
     Packet {
@@ -157,6 +158,8 @@ pub(crate) enum ClientEvent {
         reply: Option<Box<Reply>>,
     },
     Watch(Box<WatchEvent>),
+    /// The pod controller's report reaches the judge's queue.
+    PodReport(Box<NodeRef>, PodReport),
     /// The client's timer fires.
     Poll,
 }

@@ -65,7 +65,7 @@ pub(crate) enum Stalled {
     KubeletRequest(KubeletJob),
     Request(Request),
     FromApi(Pid, ClientEvent),
-    /// The pod marker's replies and next calls.
+    /// The pod controller's replies and next calls.
     PodCalls(MemberId),
 }
 

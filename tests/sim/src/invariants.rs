@@ -20,6 +20,8 @@
 //! | [`Name::Once`] | one piece of evidence leads to one mark, by one aggregator |
 //! | [`Name::Obedient`] | a pause, a hold and observe mode stop marks; one beyond a pool's limit waits for a silent kubelet |
 //! | [`Name::Delayed`] | a Node is not marked before its delay or the wait for a database has passed, unless it is proven off or has announced its shutdown; until then only replicas are marked |
+//! | [`Name::Spared`] | the first step takes no Service's last ready endpoint |
+//! | [`Name::PodsFirst`] | a Node is marked after its pods, unless it is proven off or their marks fail |
 //! | [`Name::Newest`] | a member table entry does not stay rolled back to an older version |
 //! | [`Name::Healed`] | after faults end, every live member sees every other, and traffic returns to its idle rate |
 //! | [`Name::Recovered`] | after faults end, an aggregator leads and considers healthy nodes alive |
@@ -30,6 +32,7 @@ mod mesh;
 mod recovered;
 mod restores;
 mod rules;
+mod services;
 mod settings;
 mod traffic;
 
@@ -79,8 +82,13 @@ pub enum Name {
     /// [`swimlet_checker::Rule::NotHasty`].
     NotHasty,
     /// No Node is marked before its failure is as old as its delay, unless it is proven off or has
-    /// announced its shutdown. Only replicas are marked before their Node.
+    /// announced its shutdown. The same holds for every pod that is no replica.
     Delayed,
+    /// The first step takes no Service's last ready endpoint.
+    Spared,
+    /// A Node is marked only after all its pods, so that none stays Ready longer than with Kubernetes alone. The
+    /// exceptions are a machine that is proven off, a kubelet's revert, and a pod's mark that fails or hangs.
+    PodsFirst,
 }
 
 /// A node's current state that its [`Truth`] does not cover.
@@ -194,6 +202,14 @@ pub trait Facts {
     /// Returns every change of a workload pod's readiness, in order.
     fn pod_changes(&self) -> &[PodChange] {
         &[]
+    }
+    /// Returns how long a webhook holds each patch of the node's pods, and whether it then denies it.
+    fn pod_admission(&self, _node: NodeId) -> (Duration, bool) {
+        (Duration::ZERO, false)
+    }
+    /// Returns when a call about the node's pods last failed or took over two seconds.
+    fn pods_obstructed_at(&self, _node: NodeId) -> Option<Moment> {
+        None
     }
     /// Returns whether the Node has swimlet's mark, and still has a Ready pod.
     fn has_pending_pods(&self, _node: NodeId) -> bool {
@@ -328,6 +344,7 @@ impl Invariants {
                 Box::new(marks::Once::default()),
                 Box::new(marks::Obedient::default()),
                 Box::new(marks::Delayed::new(settings.clone())),
+                Box::new(services::Services::new(settings.clone())),
                 Box::new(settings::Pools::new(settings.clone())),
                 Box::new(traffic::IdleTraffic::new(settings.clone())),
                 Box::new(settings::ProofEndsDelay::new(settings)),
@@ -409,6 +426,8 @@ impl Name {
             Self::NotWrong => "not_wrong",
             Self::NotHasty => "not_hasty",
             Self::Delayed => "delayed",
+            Self::Spared => "spared",
+            Self::PodsFirst => "pods_first",
         }
     }
 }

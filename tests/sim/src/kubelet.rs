@@ -15,7 +15,7 @@ use crate::env::Env;
 use crate::event::{Event, KubeletJob, KubeletTask};
 use crate::fault_count::FaultCount;
 use crate::host::Stalled;
-use crate::record::{NodeId, PodWrite};
+use crate::record::NodeId;
 use crate::trace::Trace;
 use crate::truth::{last_held, runs};
 use swimlet_scenario::{KubeletState, Span};
@@ -309,7 +309,7 @@ impl Kubelets {
     }
 
     /// Runs the loop of the kubelet's status manager. It is independent of the Node's loop, so either can
-    /// revert first. Like the pod marker's calls, its writes take no time and use no random number.
+    /// revert first. Like the pod controller's calls, its writes take no time and use no random number.
     fn revert_pods(&self, env: &mut Env, api: &mut ApiServer, node: NodeId) {
         let (kubelet, now) = (self.get(node), env.now());
         let period = env.settings.pod_loop(node, now).unwrap_or(POD_PERIOD);
@@ -319,7 +319,7 @@ impl Kubelets {
             && !env.settings.is_throttled(node, now);
         let sees_marks = self.works(env, node) && kubelet.watch.is_live(now);
         if can_write && sees_marks && !kubelet.shutting_down {
-            api.write_pods(now, node, PodWrite::Revert);
+            api.sync_pods(env, node);
         }
     }
 

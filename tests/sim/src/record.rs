@@ -138,6 +138,8 @@ pub enum What {
         by: MemberId,
         /// The node whose pods were marked.
         node: NodeId,
+        /// Whether its Node was due too, and only waited for its pods.
+        is_node_due: bool,
         /// When the evidence began, on the world's clock.
         evidence_began: Moment,
         /// When the kubelet had last written the Node's status, as of the aggregator's read.
@@ -230,6 +232,8 @@ pub struct PodChange {
     pub write: PodWrite,
     /// The Node's Ready condition at that time.
     pub node_status: ReadyStatus,
+    /// Whether it is a mark of the first step that leaves the clients of a Service without an endpoint.
+    pub empties_service: bool,
 }
 
 /// A write of a pod's Ready condition.
@@ -241,8 +245,12 @@ pub enum PodWrite {
     Restore,
     /// The node lifecycle controller sets it to False.
     InTreeMark,
-    /// The kubelet undoes a mark.
+    /// The kubelet undoes a mark, or finds that the pod's probe passes again.
     Revert,
+    /// The kubelet finds that the pod's probe fails.
+    ProbeFails,
+    /// An aggregator sets it to False, after the kubelet has left that out of such a report.
+    Correct,
 }
 
 /// Who changed a pod's readiness.
@@ -272,9 +280,9 @@ impl Writer {
 impl PodWrite {
     pub(crate) const fn writer(self) -> Writer {
         match self {
-            Self::Mark | Self::Restore => Writer::Swimlet,
+            Self::Mark | Self::Restore | Self::Correct => Writer::Swimlet,
             Self::InTreeMark => Writer::Kubernetes,
-            Self::Revert => Writer::Kubelet,
+            Self::Revert | Self::ProbeFails => Writer::Kubelet,
         }
     }
 

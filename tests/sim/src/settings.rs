@@ -84,6 +84,35 @@ impl Settings {
         latencies.sum()
     }
 
+    /// The further Services that select the node's first replica, and whether each is node-local.
+    pub(crate) fn services(
+        &self,
+        node: NodeId,
+        at: Moment,
+    ) -> impl Iterator<Item = (&Setting, bool)> {
+        self.features(node, at)
+            .filter_map(|(index, feature)| match feature {
+                Feature::Service { node_local } => Some((&self.all[index], node_local)),
+                _ => None,
+            })
+    }
+
+    pub(crate) fn fails_probe(&self, node: NodeId, at: Moment) -> bool {
+        self.features(node, at)
+            .any(|(_, feature)| feature == Feature::FailingProbe)
+    }
+
+    /// The time that admission takes for swimlet's patch of one of the node's pods, and whether it then denies that.
+    pub(crate) fn pod_admission(&self, node: NodeId, at: Moment) -> (Duration, bool) {
+        let add = |(time, is_denied), (_, feature)| match feature {
+            Feature::PodWebhook { latency, denies } => {
+                (time + latency.duration(), is_denied || denies)
+            }
+            _ => (time, is_denied),
+        };
+        self.features(node, at).fold((Duration::ZERO, false), add)
+    }
+
     /// Whether the node's pull of the agent's image hangs; `None` if it succeeds.
     pub(crate) fn failing_pull(&self, node: NodeId, at: Moment) -> Option<bool> {
         let hangs = self.features(node, at).map(|(_, feature)| match feature {

@@ -14,7 +14,7 @@
 //! | `Links` | `link.rs` | Each member's QUIC endpoint: links, dials, handshakes and streams |
 //! | `ApiServer` | `api.rs` | Nodes, Leases, pods and open watches |
 //! | `Kubelets` | `kubelet.rs` | Lease renewals, status reports and pod watches |
-//! | `KubeClient` | `client.rs` | One aggregator's API calls, around the production election, writer and pod marker |
+//! | `KubeClient` | `client.rs` | One aggregator's API calls, around the production election, writer and pod controller |
 //! | `Processes` | `process.rs` | Each member's inbox, CPU time, production roles and `KubeClient` |
 //! | `Machines` | `machines.rs` | None. It borrows the parts above to boot, stop or add a machine |
 //! | `Injector` | `inject.rs` | Scheduled and active faults |

@@ -99,13 +99,6 @@ pub(super) fn replica_set(name: &str, replicas: usize) -> Value {
     })
 }
 
-pub(super) fn replica_set_status(replicas: usize) -> Value {
-    json!({
-        "observedGeneration": 1, "replicas": replicas, "fullyLabeledReplicas": replicas,
-        "readyReplicas": replicas, "availableReplicas": replicas,
-    })
-}
-
 /// The pod of a DaemonSet or a ReplicaSet on `node`. It has the node's name, as `AgentPods` expects.
 pub(super) fn pod(workload: &Value, node: &str) -> Value {
     let mut pod = workload["spec"]["template"].clone();

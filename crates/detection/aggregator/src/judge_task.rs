@@ -392,9 +392,9 @@ impl JudgeTask {
             match output {
                 AggregatorOutput::Member(input) => self.member_queue.push(input),
                 AggregatorOutput::Decide(decision) => self.decide(*decision),
-                AggregatorOutput::Pods(node, order) => {
+                AggregatorOutput::Pods(node, order, basis) => {
                     debug!(node = %node.name, ?order, "the order for the node's pods changed");
-                    self.kube.order_pods(&node, order);
+                    self.kube.order_pods(&node, order, *basis);
                 }
                 AggregatorOutput::OpenCases(nodes) => self.kube.set_open_cases(nodes),
                 AggregatorOutput::ReadLease(node) => {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use siphasher::sip::SipHasher24;
 use swimlet_judge::{
-    Explanation, Judge, NodeRef, PodOrder, Port, ROUNDS_MIN, ReadyCondition, ReadyStatus, Verdict,
+    Explanation, Judge, NodeRef, Port, ROUNDS_MIN, ReadyCondition, ReadyStatus, Verdict,
 };
 use swimlet_protocol::Moment;
 
@@ -64,7 +64,7 @@ impl Suspect {
         let reason = unknown.as_ref().map(|ready| ready.reason.as_str());
         let is_pods_only = unknown.is_none()
             && explanation.standing.node_mark_in.is_some()
-            && explanation.pod_order == PodOrder::Mark
+            && explanation.pod_order.marks()
             && found.is_some_and(|found| found.evidence.stood >= explanation.node_threshold);
         let is_unreachable = if is_pods_only {
             // The judge orders that mark only while the circuit breakers allow it.

@@ -30,6 +30,7 @@ pub(crate) fn fresh() -> NodeSeen {
         kubelet_port: 10_250,
         ready: Some(ready(ReadyStatus::True)),
         hold: false,
+        cordoned: false,
         deleting: false,
         lifecycle: Vec::new(),
         agentless: false,

@@ -7,7 +7,7 @@
 //! | --- | --- |
 //! | `election` | when to take, renew and release the leader's Lease |
 //! | `writer` | which of the judge's decisions to write next, and the steps of one write |
-//! | `pods` | whose pods to mark or restore next, on the judge's orders |
+//! | `pods` | what each pod of a failed node should be, and the calls that make it so |
 //! | `staleness` | whether a live read has overtaken a decision |
 //! | `regime` | how the cluster's heartbeats are configured |
 
@@ -28,13 +28,16 @@ pub use election::{
 pub use fault::Fault;
 pub use health::CallHealth;
 pub use limits::{
-    ENDPOINT_REQUESTS_AT_ONCE, FINISH_WITHIN, HUNG_AFTER, LEASE_READS_MAX, NODES_AT_ONCE,
-    NODES_MAX, PODS_AT_ONCE, READS_AT_ONCE, RECONNECT_DELAYS, REQUESTS_AT_ONCE, RETRY_AFTER_MAX,
-    Race, SILENT_AFTER, STALE_AFTER, TCP_RACE, TLS_RACE, WRITES_AT_ONCE,
+    ENDPOINT_REQUESTS_AT_ONCE, FINISH_WITHIN, HUNG_AFTER, LEASE_READS_MAX, NAMESPACES_AT_ONCE,
+    NODES_AT_ONCE, NODES_MAX, POD_PATCHES_AT_ONCE, PODS_AT_ONCE, READS_AT_ONCE, RECONNECT_DELAYS,
+    REQUESTS_AT_ONCE, RETRY_AFTER_MAX, Race, SILENT_AFTER, STALE_AFTER, TCP_RACE, TLS_RACE,
+    WRITES_AT_ONCE,
 };
 pub use pods::{
-    Check as PodCheck, MarkedPod, NODE_READ_AGE_MAX, Now as PodsNow, Outage, PassEnd, PodMarks,
-    Restore,
+    Action as PodAction, AlsoRead, Answer as PodAnswer, CallId, Change as PodChange, LiveNode,
+    MarkReason, NODE_READ_AGE_MAX, Now as PodsNow, Obstacle, Owner, PassEnd, PassOutcome, Pod,
+    PodContext, PodController, PodFacts, PodName, PodSource, Readiness, Refusal, Service, Should,
+    Situation, SliceKind, Traits, decide as decide_pod,
 };
 pub use regime::{
     Action as RegimeAction, Controller, Detection, ECHO_OVERDUE_AFTER, FLAGS_ARE_CURRENT,

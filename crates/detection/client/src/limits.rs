@@ -12,9 +12,16 @@ pub const WRITES_AT_ONCE: usize = 16;
 pub const READS_AT_ONCE: usize = 16;
 /// Nodes whose pods are marked concurrently, as in the in-tree controller.
 pub const NODES_AT_ONCE: usize = 8;
-/// Concurrent pod patches per Node. With 8 Nodes that is 16 requests, above which a real API
-/// server's throughput does not grow.
-pub const PODS_AT_ONCE: usize = 2;
+/// Concurrent reads for one of those Nodes. A hundred namespaces take a second while a request takes 20 ms.
+pub const NAMESPACES_AT_ONCE: usize = 4;
+/// Concurrent pod patches, above which a real API server's throughput does not grow.
+pub const POD_PATCHES_AT_ONCE: usize = 16;
+/// How many of them one Node may await, so that it cannot fill all with patches that hang.
+pub const PODS_AT_ONCE: usize = 8;
+/// How many of them may wait for an admission webhook. Each holds one of the 24 seats of swimlet's priority level.
+pub(crate) const SLOW_PATCHES_AT_ONCE: usize = 8;
+/// The timeout of such a patch: the API server's own for a write.
+pub(crate) const SLOW_PATCH_TIMEOUT: Duration = Duration::from_secs(34);
 /// Concurrent heartbeat requests through pods. That sustains the judge's 50 per second
 /// while a patch takes up to 160 ms.
 pub const REQUESTS_AT_ONCE: usize = 8;

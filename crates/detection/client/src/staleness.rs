@@ -1,4 +1,4 @@
-//! Checks a decision against live reads of its Node and Lease, for the writer and the pod marker.
+//! Checks a decision against live reads of its Node and Lease.
 
 use swimlet_judge::{
     Decision, LeaseRead, NodeRef, NodeSeen, ReadyCondition, ReadyStatus, Verdict, WriteOutcome,
@@ -39,7 +39,7 @@ pub fn renewed(fresh: &LeaseRead, decision: &Decision) -> bool {
 
 /// Returns whether the condition is unchanged and not Unknown. Other fields of a Node say nothing
 /// about its kubelet.
-fn is_unchanged(now: &ReadyCondition, then: &ReadyCondition) -> bool {
+pub(crate) fn is_unchanged(now: &ReadyCondition, then: &ReadyCondition) -> bool {
     now.status == then.status
         && now.heartbeat == then.heartbeat
         && now.transition == then.transition

@@ -19,9 +19,9 @@ pub struct WriterStats {
     pub written: AtomicU64,
     /// Nodes that enforce mode would have marked.
     pub would_write: AtomicU64,
-    /// Decisions passed to the pod marker, because the Node's mark is delayed.
+    /// First steps that have passed the live checks.
     pub pods_only: AtomicU64,
-    /// Decisions that `observe` would have passed to the pod marker.
+    /// Those that observe mode only reported.
     pub would_mark_pods: AtomicU64,
     /// Decisions returned unwritten because they had been queued too long.
     pub aged: AtomicU64,

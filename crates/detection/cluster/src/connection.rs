@@ -5,3 +5,4 @@ pub(crate) mod client;
 pub(crate) mod fault;
 pub(crate) mod kubeconfig;
 pub(crate) mod login;
+pub(crate) mod requests;

@@ -11,6 +11,8 @@ use crate::certificates::tokens;
 use crate::election;
 use crate::objects::lease;
 use crate::objects::node::NodeView;
+use crate::objects::pod::PodView;
+use crate::objects::pod_selectors::PodSelectors;
 
 /// Fuzzes the decoding of an API server response as each type that the client reads.
 ///
@@ -25,6 +27,9 @@ pub fn answer(json: &[u8]) {
         let _ = lease::is_in_use(&lease, Some(0));
         let _ = election::record_of(&lease);
         let _ = election::pause_reason(&lease);
+    }
+    if let Ok(pod) = serde_json::from_slice::<PodView>(json) {
+        let _ = pod.into_pod(&PodSelectors::default());
     }
     if let Ok(review) = serde_json::from_slice::<TokenReview>(json) {
         let user = tokens::accepted(review.status.unwrap_or_default(), "swimlet");

@@ -7,7 +7,7 @@
 //! | module | responsibility |
 //! | --- | --- |
 //! | [`connection`] | the API client, kubeconfigs, errors and permissions |
-//! | [`objects`] | what Nodes, Leases and policies mean |
+//! | [`objects`] | what Nodes, Leases, pods, Services and policies mean |
 //! | [`watches`] | the Node watch and its cache, policies, Lease reads and the heartbeat configuration |
 //! | [`election`] | leader election over a Lease, with the pause annotation |
 //! | [`writes`] | marking Nodes, pods and endpoints; Events |
@@ -58,13 +58,17 @@ pub use heartbeats::{
     QUEUED_MAX as REQUESTS_QUEUED_MAX, REQUESTS_AT_ONCE, node_request_patch, request_patch,
 };
 pub use objects::hold::{HOLD_ANNOTATION, Hold};
-pub use objects::node::{AGENT_LABEL, AGENTLESS_LABELS, readable_time};
+pub use objects::node::{AGENT_LABEL, AGENTLESS_LABELS, WAIT_FOR_NODE_ANNOTATION, readable_time};
 pub use objects::node_facts::{DRAIN_CONDITIONS, ZONE_LABEL, is_being_removed, reports_shutdown};
+pub use objects::pod_selectors::{PodSelectors, waits_for_node};
+pub use objects::pod_traits::{PodParts, Rollout};
 pub use objects::policy::PolicyResolver;
 pub use objects::pools::PoolSummary;
+pub use objects::service::Service as ServiceView;
 #[cfg(feature = "test-hooks")]
 pub use swimlet_client::Deadlines;
-pub use swimlet_judge::Mode;
+pub use swimlet_client::{NODES_AT_ONCE, Refusal};
+pub use swimlet_judge::{Mode, SPARED_FOR, WAITING_POD_DELAY};
 pub use swimlet_protocol::Backoff;
 pub use tasks::KubeClientStats;
 pub use tasks::{KubeClient, KubeClientConfig, KubeClientError, KubeClientHandle, Readiness};
@@ -78,13 +82,7 @@ pub use writes::endpoints::needed_permissions as endpoint_permissions;
 pub use writes::pod_network::{PodNetwork, Problem as PodNetworkProblem};
 pub use writes::pods::changes::PodsChanged;
 pub use writes::pods::manual::{Outcome as ManualOutcome, UnknownNode, unknown_nodes};
-pub use writes::pods::replicas::{
-    Leaves, WorkloadKind, is_up_to_date, leaves, needed_permissions as workload_permissions,
-};
-pub use writes::pods::{
-    NODES_AT_ONCE, PodSelectors, SPARED_FOR, WAIT_FOR_NODE_ANNOTATION, WAITING_POD_DELAY,
-    waits_for_node,
-};
+pub use writes::pods::services::needed_permissions as workload_permissions;
 pub use writes::seeds::{SEEDS as SEEDS_KEY, publish as publish_seeds};
 
 /// The field manager name of swimlet's patches in `managedFields`.

@@ -12,7 +12,6 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use swimlet_judge::{Input, Mode, Policy, WaitingPods, WatchHealth};
-use swimlet_protocol::lock;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -34,7 +33,7 @@ use crate::watches::{leases, mode_switch, policy_watch, regime};
 use crate::writes::context::MarkContext;
 use crate::writes::events::{EventSink, NoticeRecorder};
 use crate::writes::pod_network::{self, PodNetwork};
-use crate::writes::pods::shared::SharedMarks;
+use crate::writes::pods::shared::SharedController;
 use crate::writes::{endpoints, pods, writer};
 use swimlet_client::Deadlines;
 
@@ -121,7 +120,8 @@ impl KubeClient {
             cluster: context.config.cluster.clone(),
             store: Arc::clone(&context.store),
             authority: context.authority.clone(),
-            pod_marks: SharedMarks::following(&context.store, context.seed(3)),
+            selectors: context.config.pod_selectors.clone(),
+            pods: SharedController::following(&context.store, context.seed(3)),
             events,
         });
         let candidacy = watch::Sender::new(Candidacy::INITIAL);
@@ -180,15 +180,12 @@ impl KubeClient {
         let policies = Arc::clone(&self.policies);
         let task = nodes::run(context.clone(), policies, health, stats.watch.clone());
         self.add("node watch", task);
-        let pod_marks = Arc::clone(&marking.pod_marks);
-        let task = policy_watch::run(context.clone(), self.policies.clone(), pod_marks.clone());
+        let task = policy_watch::run(context.clone(), self.policies.clone());
         self.add("policies", task);
         let (decisions, task) = writer::task(context, marking, &stats.writer, deadlines);
         self.add("writer", task);
-        let backlog = context.backlog.subscribe();
-        let api = status.api.subscribe();
-        let task = pods::run(marking.clone(), backlog, api, stats.pods.clone());
-        self.add("pod marker", task);
+        let task = pods::run(context.clone(), marking.clone(), stats.pods.clone());
+        self.add("pod controller", task);
         let (regime, task) = regime::task(context, status.api.subscribe());
         self.add("regime", task);
         let (lease_reads, task) = leases::task(context, regime.report.clone(), &stats.leases);
@@ -210,7 +207,7 @@ impl KubeClient {
         self.add("relay", relay(context.out.clone(), status.clone()));
         KubeClientHandle {
             store: Arc::clone(&context.store),
-            pod_marks,
+            pods: Arc::clone(&marking.pods),
             connections: context.clients.generation.clone(),
             recorder,
             election: status.clone(),
@@ -231,7 +228,6 @@ impl KubeClient {
     fn add_optional_tasks(&mut self) {
         let context = Arc::clone(&self.context);
         let config = &context.config;
-        lock(&self.marking.pod_marks.selectors).clone_from(&config.pod_selectors);
         if let (Some(name), Mode::Enforce) = (&config.mode_config_map, config.mode) {
             let observed = Policy {
                 node_mark_delay: config.node_mark_delay,

@@ -39,6 +39,18 @@ pub const DEFAULT_NODE_MARK_DELAY: Duration = Duration::from_secs(40);
 /// How long the pods of a marked Node are left alone after its host has returned, whatever its kubelet
 /// does, and after another writer's mark. A running kubelet reverts the mark within about 10 s.
 pub const SPARED_FOR: Duration = Duration::from_secs(30);
+/// How long a node's pods are not marked after a sign that its kubelet ran. A running one reverts the Node's mark or
+/// shows its life within two status loops.
+pub(crate) const REVERTS_WITHIN: Duration = Duration::from_secs(22);
+/// The length of an API outage in which a kubelet may have worked again for a whole heartbeat period.
+pub(crate) const HIDES_RECOVERY_FROM: Duration = Duration::from_secs(10);
+/// How long a Node's mark waits for a pod whose own mark is refused or hangs.
+pub(crate) const STUCK_PODS_WAIT: Duration = Duration::from_secs(5);
+/// The age of a failure by which Kubernetes has marked the Node and its pods, with default Leases: [`IN_TREE_GRACE`],
+/// a period of its controller, and 10 s for its writes.
+pub(crate) const IN_TREE_MARKS_WITHIN: Duration = Duration::from_secs(65);
+/// How long pods are watched after their restore. A kubelet's first report comes within its 10 s loop.
+pub(crate) const RESTORED_WATCHED_FOR: Duration = Duration::from_secs(15);
 /// How long an agent's answer must stand before its replicas are restored. A new process is heard a round
 /// trip before it is known to be new.
 pub(crate) const RESTORE_AFTER: Duration = Duration::from_millis(200);

@@ -10,6 +10,7 @@ pub(crate) mod node;
 pub(crate) mod outbox;
 pub(crate) mod output;
 pub(crate) mod percent;
+pub(crate) mod pods;
 pub(crate) mod policy;
 pub(crate) mod regime;
 pub(crate) mod request;

@@ -22,6 +22,7 @@ mod proven_off;
 mod reports;
 mod routes;
 mod scheduler;
+mod second_step;
 mod tick;
 mod updates;
 
@@ -86,6 +87,7 @@ use crate::rules::waits::{self, Wait};
 ///     kubelet_port: 10250,
 ///     ready: None,
 ///     hold: false,
+///     cordoned: false,
 ///     deleting: false,
 ///     lifecycle: Vec::new(),
 ///     agentless: false,
@@ -126,6 +128,8 @@ pub struct Judge {
     /// Whether a member has joined since the last tick, while a case was open.
     has_new_members: bool,
     leases: LeaseReads,
+    /// When the pod controller last finished a second step, or got stuck in one.
+    pods_reported_at: Option<Moment>,
     requester: Requester,
     node_requester: NodeRequester,
 
@@ -167,6 +171,7 @@ impl Judge {
             rounds: Rounds::default(),
             has_new_members: false,
             leases: LeaseReads::default(),
+            pods_reported_at: None,
             requester: Requester::default(),
             node_requester: NodeRequester::default(),
             breakers: Breakers::new(now),

@@ -15,7 +15,7 @@
 //! | 3. Rules | The first rule that applies to those facts gives the ruling. | `rules.rs` |
 //! | 4. Holds | Holds and circuit breakers can delay a mark, but never change the ruling. | `rules/holds.rs` |
 //! | 5. Decision | The leader emits one decision at a time, given a live Node watch and a fresh Lease read. It withdraws one that it would not make again. | `judge/gate.rs`, `judge/decide.rs` |
-//! | 6. Pods | The first decision marks only replicas, unless the Node is due as well. A second one marks the Node. Each node's order says whether its pods are to be marked or restored. | `judge/pod_mark.rs`, `judge/pod_orders.rs` |
+//! | 6. Pods | The first decision marks only replicas. Once the Node is due, its other pods follow, and then a second decision marks it. Each node's order says which of its pods are to be marked or restored. | `judge/pod_mark.rs`, `judge/second_step.rs`, `judge/pod_orders.rs` |
 //!
 //! Rules and holds change nothing. The judge stores three of its results, which later ticks read as
 //! evidence:
@@ -79,9 +79,8 @@ pub use interface::input::{
 };
 pub use interface::mode::Mode;
 pub use interface::node::{Lifecycle, NodeRef, NodeSeen, NodeUid, ReadyCondition, ReadyStatus};
-pub use interface::output::{
-    Ask, Brake, Brakes, Decision, Notice, Output, PodOrder, StepDownReason,
-};
+pub use interface::output::{Ask, Brake, Brakes, Decision, Notice, Output, StepDownReason};
+pub use interface::pods::{OrderBasis, PodOrder, PodReport};
 pub use interface::policy::{Limit, Policy, Pool};
 pub use interface::regime::{Regime, RegimeSeen};
 pub use interface::request::{

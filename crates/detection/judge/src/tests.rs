@@ -183,6 +183,7 @@ pub(crate) fn node(number: u64) -> Node {
         kubelet_port: 0,
         ready: None,
         hold: false,
+        cordoned: false,
         deleting: false,
         lifecycle: Vec::new(),
         agentless: false,
@@ -215,6 +216,7 @@ pub(crate) fn queued(verdict: Verdict) -> Write {
     Write {
         episode: 1,
         verdict,
+        lease: None,
         began: at(96),
         at: at(100),
         state: WriteState::Pending,

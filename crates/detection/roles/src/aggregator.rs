@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use swimlet_judge::{
     Ask, Decision, HeartbeatRequest, Input as JudgeInput, Judge, LATE_MAX, NodeRef, NodeSeen,
-    Notice, Output as JudgeOutput, PodOrder, SeenShare, StepDownReason, Verdict, WriteOutcome,
+    Notice, OrderBasis, Output as JudgeOutput, PodOrder, SeenShare, StepDownReason, Verdict,
+    WriteOutcome,
 };
 use swimlet_protocol::{
     ADDRESSES_MAX, Bounded, Delay, Frame, Generation, MemberKey, MemberRecord, Moment, NodeName,
@@ -98,9 +99,9 @@ pub enum Output {
     /// A node's verdict changed. Mark the node if the verdict requires it, and report the outcome
     /// with [`JudgeInput::Written`].
     Decide(Box<Decision>),
-    /// Pass this order to the pod marker.
-    Pods(NodeRef, PodOrder),
-    /// Pass the nodes with an open case to the pod marker.
+    /// Pass this order to the pod controller.
+    Pods(NodeRef, PodOrder, Box<OrderBasis>),
+    /// Pass the nodes with an open case to the pod controller.
     OpenCases(BTreeSet<NodeName>),
     /// Read this node's Lease live: [`JudgeInput::Lease`].
     ReadLease(NodeRef),
@@ -349,7 +350,9 @@ impl Aggregator {
     fn on_judge_output(&mut self, output: JudgeOutput) {
         match output {
             JudgeOutput::Decide(decision) => self.decide(decision),
-            JudgeOutput::Pods { node, order } => self.push_output(Output::Pods(node, order)),
+            JudgeOutput::Pods { node, order, basis } => {
+                self.push_output(Output::Pods(node, order, basis));
+            }
             JudgeOutput::OpenCases(nodes) => self.push_output(Output::OpenCases(nodes)),
             JudgeOutput::Observe { subject } => {
                 self.send_to_member(member::Input::Observers { subject })

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{
     NodeAddress, NodeAffinity, NodeSelector, NodeSelectorRequirement,
-    PersistentVolumeClaimVolumeSource, PodReadinessGate, Toleration,
+    PersistentVolumeClaimVolumeSource, PodReadinessGate, Taint, Toleration,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
+use swimlet_cluster::{PodParts, is_being_removed};
 
 pub(crate) use swimlet_cluster::ZONE_LABEL;
 
@@ -71,6 +72,8 @@ pub(crate) struct PodSpec {
     pub(crate) tolerations: Vec<Toleration>,
     pub(crate) volumes: Vec<Volume>,
     containers: Vec<Container>,
+    init_containers: Vec<Container>,
+    priority_class_name: String,
     readiness_gates: Vec<PodReadinessGate>,
 }
 
@@ -83,6 +86,7 @@ struct Container {
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Port {
+    name: Option<String>,
     host_port: Option<i32>,
 }
 
@@ -105,6 +109,7 @@ pub(crate) struct NodeSpec {
     pub(crate) unschedulable: bool,
     #[serde(rename = "providerID")]
     pub(crate) provider_id: String,
+    taints: Vec<Taint>,
 }
 
 #[derive(Default, Deserialize)]
@@ -153,16 +158,6 @@ impl Metadata {
         owners.find(|owner| owner.controller == Some(true))
     }
 
-    /// Copies the fields that the aggregators' rule for replicas reads.
-    pub(crate) fn to_object_meta(&self) -> ObjectMeta {
-        ObjectMeta {
-            labels: Some(self.labels.clone()),
-            annotations: Some(self.annotations.clone()),
-            owner_references: Some(self.owner_references.clone()),
-            ..ObjectMeta::default()
-        }
-    }
-
     pub(crate) fn has_labels(&self, wanted: &[(String, String)]) -> bool {
         wanted
             .iter()
@@ -171,6 +166,22 @@ impl Metadata {
 }
 
 impl Pod {
+    /// Returns what the aggregators' rule for replicas reads.
+    pub(crate) fn parts(&self) -> PodParts<'_> {
+        let Self { metadata, spec, .. } = self;
+        let is_claim = |volume: &Volume| {
+            volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some()
+        };
+        PodParts {
+            labels: &metadata.labels,
+            annotations: &metadata.annotations,
+            controller: metadata.controller(),
+            priority_class: &spec.priority_class_name,
+            has_claim: spec.volumes.iter().any(is_claim),
+            has_gate: !spec.readiness_gates.is_empty(),
+        }
+    }
+
     /// Whether it was created with `nodeName`. The scheduler's binding gives that field no manager.
     pub(crate) fn names_its_node(&self) -> bool {
         let mut managers = self.metadata.managed_fields.iter();
@@ -187,19 +198,17 @@ impl PodSpec {
         seconds.map(|seconds| seconds.max(0).unsigned_abs())
     }
 
-    pub(crate) fn has_claim_or_gate(&self) -> bool {
-        let is_claim = |volume: &Volume| {
-            volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some()
-        };
-        self.volumes.iter().any(is_claim) || !self.readiness_gates.is_empty()
+    pub(crate) fn has_port(&self, name: &str) -> bool {
+        self.ports().any(|port| port.name.as_deref() == Some(name))
     }
 
     pub(crate) fn host_ports(&self) -> impl Iterator<Item = i32> {
-        let ports = self
-            .containers
-            .iter()
-            .flat_map(|container| &container.ports);
-        ports.filter_map(|port| port.host_port)
+        self.ports().filter_map(|port| port.host_port)
+    }
+
+    fn ports(&self) -> impl Iterator<Item = &Port> {
+        let containers = self.containers.iter().chain(&self.init_containers);
+        containers.flat_map(|container| &container.ports)
     }
 
     /// Returns the first toleration that matches a taint.
@@ -219,6 +228,14 @@ impl PodSpec {
 }
 
 impl Node {
+    /// Whether it is cordoned or being removed.
+    pub(crate) fn is_draining(&self) -> bool {
+        let taints = self.spec.taints.iter().map(|taint| taint.key.as_str());
+        self.spec.unschedulable
+            || self.metadata.deletion_timestamp.is_some()
+            || is_being_removed(&ObjectMeta::default(), taints)
+    }
+
     /// Whether its kubelet is known to be older than 1.34, and so answers no heartbeat request.
     pub(crate) fn has_old_kubelet(&self) -> bool {
         let version = self.status.node_info.kubelet_version.strip_prefix("v1.");

@@ -26,7 +26,7 @@ use swimlet_process::switch_flag;
 
 pub use agent_pods::AgentPods;
 pub use loopback::{AGGREGATORS, Loopback, NAMESPACE, Place};
-pub use replicas::create_replicas;
+pub use replicas::{create_replicas, create_service};
 pub use run::run;
 
 /// The minimum cluster size. With two nodes, each is the other's only witness besides the

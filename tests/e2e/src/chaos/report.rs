@@ -12,6 +12,8 @@ use super::truth::{self, Checked, Step};
 
 /// With default Leases: the grace period, less up to one renewal interval, plus up to one check.
 const KUBERNETES: &str = "40 to 60 s";
+/// The second step marks the pods just before their Node. Only a mark that leads by more than this is an early one.
+const SECOND_STEP: Duration = Duration::from_secs(10);
 /// How much of the history is printed before a violation.
 const CONTEXT: Duration = Duration::from_secs(150);
 
@@ -85,7 +87,7 @@ impl Report {
             |row: &Row<'_>| row.kind.is_node_failure() && row.kind.causes(Loss::Answers);
         let is_early = |row: Row<'_>| {
             let (unknown, _) = row.unknown?;
-            Some(row.replica_marked.is_some_and(|marked| marked < unknown))
+            Some((row.replica_marked).is_some_and(|marked| marked + SECOND_STEP < unknown))
         };
         let all = Vec::from_iter(self.rows().filter(is_silent).filter_map(is_early));
         (all.iter().filter(|is_early| **is_early).count(), all.len())
@@ -229,7 +231,7 @@ mod tests {
             };
             checked((2..5).flat_map(crash).collect(), None).passed()
         };
-        assert!(passes(23) && !passes(61));
+        assert!(passes(23) && !passes(59));
     }
 
     #[test]

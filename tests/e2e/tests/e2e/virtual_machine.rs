@@ -216,11 +216,14 @@ pub(crate) async fn power_loss_during_shutdown(world: World) -> World {
     world
 }
 
-/// The kubelet has set `kernel.panic`, so the guest reboots by itself. Its replica is the cleaner's pod.
+/// The kubelet has set `kernel.panic`, so the guest reboots by itself. The cleaner's pod serves as its replica.
 pub(crate) async fn kernel_panic(world: World) -> World {
     let marks = MarkCounter::start(&world);
     let guest = boot_and_join(&world).await;
     wait_pod(&world, "swimlet-connection-cleaner-").await;
+    let cleaners = "-n swimlet-system pods -l app.kubernetes.io/component=connection-cleaner";
+    let annotate = format!("annotate {cleaners} swimlet.dev/wait-for-node=false");
+    world.kubectl(&annotate).await;
     let began = Timestamp::now();
     let crash = async {
         guest

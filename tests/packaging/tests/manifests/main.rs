@@ -274,6 +274,28 @@ fn endpoints_are_marked_by_default_and_turning_that_off_removes_the_permissions(
 }
 
 #[test]
+fn aggregators_read_services_and_slices_even_if_they_mark_no_endpoints() {
+    let chart = template(r#"{"markEndpoints": false}"#);
+    for objects in [chart, kustomize("daemonset/overlays/no-endpoints")] {
+        let objects = objects.unwrap();
+        let roles = objects.iter().filter(|it| it["kind"] == "ClusterRole");
+        let rules = Vec::from_iter(roles.filter_map(|it| it["rules"].as_array()).flatten());
+        let verbs = |resource: &str| {
+            let names = |rule: &&&Value| {
+                let resources = rule["resources"].as_array();
+                resources.is_some_and(|all| all.contains(&json!(resource)))
+            };
+            Value::from_iter(rules.iter().filter(names).map(|it| it["verbs"].clone()))
+        };
+        assert_eq!(verbs("services"), json!([["list"]]));
+        assert_eq!(verbs("endpointslices"), json!([["list"]]));
+        assert_eq!(verbs("daemonsets"), json!([["get"]]));
+        assert_eq!(verbs("replicasets"), json!([]));
+        assert_eq!(verbs("replicationcontrollers"), json!([]));
+    }
+}
+
+#[test]
 fn pods_are_restored_by_default_and_turning_that_off_removes_the_permissions() {
     let render =
         |value: Value| by_name(template(&json!({"restorePods": value}).to_string()).unwrap());

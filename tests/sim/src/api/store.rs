@@ -107,6 +107,7 @@ impl StoredNode {
             },
             ready: self.ready.clone(),
             hold: self.holds.is_active(),
+            cordoned: false,
             deleting: self.deleting,
             lifecycle: Vec::from_iter(self.announces_shutdown().then_some(shutdown)),
             agentless: self.agentless,

@@ -1,78 +1,90 @@
-//! Connects the production pod marker to simulated API calls.
+//! Connects the production pod controller to simulated API calls.
 //!
-//! A call takes effect when it is sent, and its reply comes after the server's latency. A stalled host
-//! delays both. These calls use no random number, connection or CPU time, so they change nothing else
-//! in a run. Workloads are not read: a replica's always keeps a Ready pod on another host.
+//! A call takes effect when it is sent, or when a webhook has let it pass, and its reply comes after the server's
+//! latency. A stalled host delays both. These calls use no random number, connection or CPU time. Boot IDs and
+//! `NodeFence`s are not modelled, so the judge alone must rule out a restore after a reboot or a proof.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use swimlet_client::{
-    Begun, MarkedPod, NODE_READ_AGE_MAX, Outage, PODS_AT_ONCE, PassEnd, PodCheck, PodMarks,
-    PodsNow, WriteEnd,
+    AlsoRead, CallId, Fault, LiveNode, NODE_READ_AGE_MAX, Pod, PodAction, PodAnswer, PodChange,
+    PodContext, PodController, PodsNow, Service,
 };
-use swimlet_judge::{LeaseRead, Mode};
+use swimlet_judge::{Input, LeaseRead, Mode, NodeRef};
 use swimlet_protocol::{Moment, NodeName};
 
-use super::restores::Restoring;
 use super::{CALL_TIMEOUT, KubeClient};
-use crate::api::{ApiServer, Pod};
+use crate::api::ApiServer;
 use crate::env::Env;
-use crate::event::Event;
+use crate::event::{ClientEvent, Event, ProcessEvent};
 use crate::host::Stalled;
 use crate::record::NodeId;
 
-pub(super) struct PodMarker {
-    pub(super) marks: PodMarks,
-    passes: Vec<Pass>,
-    restores: Vec<Restoring>,
+/// How long failed nodes share a read of the Service of all replicas.
+const SHARED_FOR: Duration = Duration::from_secs(1);
+
+pub(super) struct PodDriver {
+    controller: PodController,
+    calls: BTreeMap<CallId, Call>,
+    /// The nodes that the watch shows on hold.
+    held: BTreeSet<NodeName>,
+    common_service: Option<(Moment, Arc<Service>)>,
     next_tick: Moment,
     next_poll: Moment,
 }
 
-struct Pass {
-    outage: Outage,
+struct Call {
     node: NodeId,
-    next: Step,
-    /// When the call in flight ends.
-    resumes_at: Moment,
-    /// The listed pods that it has yet to patch.
-    listed: Vec<Pod>,
-    patched: usize,
-    /// When the age of the latest Node read begins, and how many pods were patched by then.
-    read_at: Moment,
-    patched_before_read: usize,
+    sent_at: Moment,
+    /// When its stage ends.
+    due: Moment,
+    stage: Stage,
 }
 
-enum Step {
-    List,
-    ReadNode,
-    /// With the fingerprint of an earlier read.
-    ReadLease(u64),
-    Patch,
-    End(PassEnd),
+enum Stage {
+    /// A webhook holds this patch.
+    Admission(Box<Pod>, PodChange),
+    Reply(PodAnswer),
 }
 
-impl PodMarker {
+impl PodDriver {
     pub(super) fn new(now: Moment, seed: u64) -> Self {
         Self {
-            marks: PodMarks::new(seed),
-            passes: Vec::new(),
-            restores: Vec::new(),
+            controller: PodController::new(seed),
+            calls: BTreeMap::new(),
+            held: BTreeSet::new(),
+            common_service: None,
             next_tick: now,
             next_poll: now,
+        }
+    }
+
+    /// Follows the Node watch.
+    pub(super) fn observe(&mut self, now: Moment, input: &Input) {
+        match input {
+            Input::Node(seen) if seen.hold => drop(self.held.insert(seen.node.name.clone())),
+            Input::Node(seen) => drop(self.held.remove(&seen.node.name)),
+            Input::NodeGone(node) => self.controller.remove_node(now, node),
+            _ => {}
         }
     }
 }
 
 impl KubeClient {
-    /// Gives the machine an input, and polls it.
-    pub(super) fn update_pods(&mut self, env: &mut Env, input: impl FnOnce(&mut PodMarks, Moment)) {
+    /// Gives the controller an input, and polls it.
+    pub(super) fn update_pods(
+        &mut self,
+        env: &mut Env,
+        input: impl FnOnce(&mut PodController, Moment),
+    ) {
         let now = self.now(env);
-        input(&mut self.pods.marks, now);
+        input(&mut self.pods.controller, now);
         self.poll_pods_at(env, now);
     }
 
-    /// Polls the machine once a second, for changes of leadership, pauses, modes and the writer's backlog.
+    /// Polls the controller once a second, for changes of leadership, pauses, holds and modes.
     pub(crate) fn tick_pods(&mut self, env: &mut Env) {
         let now = self.now(env);
         if now >= self.pods.next_tick {
@@ -81,98 +93,169 @@ impl KubeClient {
         }
     }
 
-    pub(super) fn pass_to_pod_marker(
-        &mut self,
-        env: &mut Env,
-        api: &ApiServer,
-        begun: &Begun,
-        end: &WriteEnd,
-    ) {
-        let now = self.now(env);
-        let node = &begun.decision.node;
-        let marks = &mut self.pods.marks;
-        match end {
-            WriteEnd::Written(..) => {
-                // The simulated API server sets the transition time itself.
-                let stored = env
-                    .hosts
-                    .named(&node.name)
-                    .and_then(|id| api.store().ready(id));
-                marks.node_marked(now, node, stored.and_then(|ready| ready.transition));
-            }
-            WriteEnd::PodsOnly(Mode::Enforce) => {
-                marks.pods_only(now, &begun.decision, begun.is_withdrawn())
-            }
-            _ => {}
-        }
-        self.poll_pods_at(env, now);
-    }
-
-    /// Continues the passes whose calls have ended, and begins those that are due.
+    /// Answers the calls that have ended, and makes those that are due.
     pub(crate) fn poll_pods(&mut self, env: &mut Env, api: &mut ApiServer) {
         let host = env.members.host(self.me);
         if env.hosts.is_stalled(host) {
             return env.hosts.stall(host, Stalled::PodCalls(self.me));
         }
         let moment = self.now(env);
-        let mode_of = |name: &NodeName| match env.hosts.named(name) {
-            Some(node) if env.settings.is_observed(node, env.now()) => Mode::Observe,
-            _ => Mode::Enforce,
+        let ended = self.pods.calls.extract_if(.., |_, call| call.due <= moment);
+        for (id, call) in Vec::from_iter(ended) {
+            self.continue_pod_call(env, api, id, call);
+        }
+        let may_act = self.elector.may_act(moment);
+        let may_write = |name: &NodeName| {
+            may_act && !self.pods.held.contains(name) && mode_of(env, name) == Mode::Enforce
         };
         let now = PodsNow {
             moment,
-            may_act: self.elector.may_act(moment),
-            mode_of: &mode_of,
+            leads: self.elector.leads(moment),
+            may_write: &may_write,
         };
-        let latency = round_trip(env, api);
-        let calls_work = self.is_connected(env, api) && latency < CALL_TIMEOUT;
-        let PodMarker {
-            marks,
-            passes,
-            restores,
-            ..
-        } = &mut self.pods;
-        passes.retain_mut(|pass| {
-            if pass.resumes_at > moment {
-                return true;
-            }
-            pass.check_before_patch(now, marks);
-            if let Step::End(end) = pass.next {
-                marks.ended(moment, &pass.outage, end);
-                return false;
-            }
-            (pass.next, pass.resumes_at) = if calls_work {
-                (pass.call(env, api, now, marks), moment + latency)
-            } else {
-                (Step::End(PassEnd::Failed(None)), moment + CALL_TIMEOUT)
-            };
-            true
-        });
-        for mut restoring in restores
-            .extract_if(.., |it| it.resumes_at <= moment)
-            .collect::<Vec<_>>()
-        {
-            if calls_work && restoring.continues(now, marks) {
-                restoring.call(env, api, now);
-                restoring.resumes_at = moment + latency;
-                restores.push(restoring);
-            } else {
-                marks.restore_ended(moment, restoring.restore, None);
-            }
+        for action in self.pods.controller.poll(now) {
+            self.begin_pod_action(env, api, action);
         }
-        let (leads, backlog) = (self.elector.leads(moment), self.writes.len());
-        let (due, wake) = marks.due(now, leads, backlog);
-        passes.extend(
-            due.into_iter()
-                .filter_map(|outage| Pass::new(env, moment, outage)),
-        );
-        let due = marks.restores_due(now, backlog).into_iter();
-        restores.extend(due.map(|restore| Restoring::new(moment, restore)));
-        let calls = passes.iter().map(|pass| pass.resumes_at);
-        let calls = calls.chain(restores.iter().map(|restoring| restoring.resumes_at));
-        if let Some(wake) = calls.chain(wake).min() {
+        let calls = self.pods.calls.values().map(|call| call.due);
+        if let Some(wake) = calls.chain(self.pods.controller.next_wake()).min() {
             self.poll_pods_at(env, wake);
         }
+    }
+
+    fn continue_pod_call(&mut self, env: &Env, api: &mut ApiServer, id: CallId, mut call: Call) {
+        let now = self.now(env);
+        match call.stage {
+            Stage::Admission(pod, change) => {
+                // The simulator cannot apply a patch while its sender is frozen, so that one is lost.
+                let has_expired = now.since(call.sent_at) >= change.timeout()
+                    || now.since(call.due) > CALL_TIMEOUT;
+                let result = if has_expired || !self.calls_work(env, api) {
+                    Err(Fault::Timeout(change.timeout()))
+                } else if env.settings.pod_admission(call.node, env.now()).1 {
+                    let message = "denied".to_owned();
+                    Err(Fault::Forbidden { message })
+                } else {
+                    (api.patch_pod(env, call.node, &pod.source, change)).ok_or(Fault::Conflict)
+                };
+                (call.due, call.stage) = (
+                    now + round_trip(env, api),
+                    Stage::Reply(PodAnswer::Patched(result)),
+                );
+                self.pods.calls.insert(id, call);
+            }
+            Stage::Reply(answer) => {
+                let has_failed = matches!(
+                    answer,
+                    PodAnswer::Listed(Err(_))
+                        | PodAnswer::Checked(Err(_))
+                        | PodAnswer::Patched(Err(_))
+                );
+                if has_failed || now.since(call.sent_at) > NODE_READ_AGE_MAX {
+                    api.obstruct_pods(env.now(), call.node);
+                }
+                self.pods.controller.answer(now, id, answer);
+            }
+        }
+    }
+
+    fn begin_pod_action(&mut self, env: &mut Env, api: &mut ApiServer, action: PodAction) {
+        let (now, works) = (self.now(env), self.calls_work(env, api));
+        let named = |node: &NodeRef| env.hosts.named(&node.name).expect("a simulated node");
+        let timeout = Fault::Timeout(CALL_TIMEOUT);
+        let (id, node, answer) = match action {
+            PodAction::List { id, node, .. } => {
+                let list = works.then(|| api.list_pods(env.now(), named(&node)));
+                (id, named(&node), PodAnswer::Listed(list.ok_or(timeout)))
+            }
+            PodAction::ReadContexts { id, mut pods } => {
+                let node = NodeId(pods[0].name.namespace.parse().expect("a node's number"));
+                for pod in pods.iter_mut().filter(|_| works) {
+                    self.read_context(env, api, node, pod);
+                }
+                let fault = (!works).then_some(timeout);
+                (id, node, PodAnswer::Contexts(pods, fault))
+            }
+            PodAction::Check { id, node, also } => {
+                let live = works.then(|| check(env, api, named(&node), also));
+                (id, named(&node), PodAnswer::Checked(live.ok_or(timeout)))
+            }
+            PodAction::Patch {
+                id,
+                node,
+                pod,
+                change,
+            } => {
+                let stage = Stage::Admission(pod, change);
+                return self.send_pod_patch(env, api, id, named(&node), stage);
+            }
+            PodAction::Cancel(id) => {
+                let call = self.pods.calls.get_mut(&id);
+                if let Some(call) = call.filter(|it| matches!(it.stage, Stage::Admission(..))) {
+                    call.due = now + round_trip(env, api).min(CALL_TIMEOUT);
+                    call.stage = Stage::Reply(PodAnswer::Patched(Err(timeout)));
+                }
+                return;
+            }
+            PodAction::Report(node, report) => {
+                let event = ProcessEvent::Client(ClientEvent::PodReport(Box::new(node), report));
+                return env.set_timer(self.me, Duration::ZERO, event);
+            }
+            PodAction::Refused(node, _) => return api.obstruct_pods(env.now(), named(&node)),
+            PodAction::Ended(_) => return,
+        };
+        let takes = if works {
+            round_trip(env, api)
+        } else {
+            CALL_TIMEOUT
+        };
+        let call = Call {
+            node,
+            sent_at: now,
+            due: now + takes,
+            stage: Stage::Reply(answer),
+        };
+        self.pods.calls.insert(id, call);
+    }
+
+    fn send_pod_patch(
+        &mut self,
+        env: &Env,
+        api: &mut ApiServer,
+        id: CallId,
+        node: NodeId,
+        stage: Stage,
+    ) {
+        let (now, latency) = (self.now(env), env.settings.pod_admission(node, env.now()).0);
+        let call = Call {
+            node,
+            sent_at: now,
+            due: now + latency,
+            stage,
+        };
+        if latency.is_zero() {
+            return self.continue_pod_call(env, api, id, call);
+        }
+        api.obstruct_pods(env.now(), node);
+        self.pods.calls.insert(id, call);
+    }
+
+    fn read_context(&mut self, env: &Env, api: &ApiServer, node: NodeId, pod: &mut Pod) {
+        let (now, common) = (env.now(), &mut self.pods.common_service);
+        common.take_if(|(read_at, _)| now.since(*read_at) >= SHARED_FOR);
+        let (_, common) = common.get_or_insert_with(|| (now, Arc::new(api.common_service(env))));
+        let index = pod.source.uid.parse().expect("a pod's index");
+        let further = api
+            .further_services(env, node, index)
+            .into_iter()
+            .map(Arc::new);
+        pod.facts.context = Some(PodContext {
+            services: further.chain([Arc::clone(common)]).collect(),
+            is_outdated: false,
+        });
+    }
+
+    fn calls_work(&self, env: &Env, api: &ApiServer) -> bool {
+        self.is_connected(env, api) && round_trip(env, api) < CALL_TIMEOUT
     }
 
     fn poll_pods_at(&mut self, env: &mut Env, at: Moment) {
@@ -189,91 +272,23 @@ fn round_trip(env: &Env, api: &ApiServer) -> Duration {
     2 * env.net.base().api.max.duration() + api.latency()
 }
 
-impl Pass {
-    fn new(env: &Env, now: Moment, outage: Outage) -> Option<Self> {
-        Some(Self {
-            node: env.hosts.named(&outage.node.name)?,
-            outage,
-            next: Step::List,
-            resumes_at: now,
-            listed: Vec::new(),
-            patched: 0,
-            read_at: now,
-            patched_before_read: 0,
-        })
+fn mode_of(env: &Env, name: &NodeName) -> Mode {
+    match env.hosts.named(name) {
+        Some(node) if env.settings.is_observed(node, env.now()) => Mode::Observe,
+        _ => Mode::Enforce,
     }
+}
 
-    fn check_before_patch(&mut self, now: PodsNow, marks: &PodMarks) {
-        if !matches!(self.next, Step::Patch) {
-            return;
-        }
-        let is_first_since_read = self.patched == self.patched_before_read;
-        self.next = if self.listed.is_empty() {
-            Step::End(PassEnd::Done(self.patched))
-        } else if !marks.may_mark(now, &self.outage) {
-            Step::End(PassEnd::Interrupted)
-        } else if now.moment.since(self.read_at) <= NODE_READ_AGE_MAX {
-            Step::Patch
-        } else if is_first_since_read {
-            Step::End(PassEnd::Failed(None))
-        } else {
-            Step::ReadNode
-        };
-    }
-
-    /// Makes the next call, and returns the step that follows its reply.
-    fn call(&mut self, env: &Env, api: &mut ApiServer, now: PodsNow, marks: &mut PodMarks) -> Step {
-        match &self.next {
-            Step::List => {
-                let is_covered = |pod: &Pod| pod.is_replica() || !self.outage.is_pods_only();
-                self.listed = api.ready_pods(self.node).filter(is_covered).collect();
-                let is_listed =
-                    |marked: &MarkedPod| self.listed.iter().any(|pod| pod.name() == marked.name);
-                marks.forget_marks(now.moment, &self.outage, is_listed);
-                marks.found_ready_pods(now.moment, &self.outage, self.listed.len());
-                match self.listed.len() {
-                    0 => Step::End(PassEnd::Done(0)),
-                    _ if marks.may_mark(now, &self.outage) => Step::ReadNode,
-                    _ => Step::End(PassEnd::Blocked),
-                }
-            }
-            Step::ReadNode => {
-                let may_be_slow = marks.allows_slow_read(now, &self.outage);
-                self.read_at = now.moment + round_trip(env, api) * u32::from(may_be_slow);
-                self.patched_before_read = self.patched;
-                let mode = (now.mode_of)(&self.outage.node.name);
-                let live = api.store().get(self.node);
-                let check =
-                    live.map_or(PodCheck::Failed, |(live, _)| self.outage.check(&live, mode));
-                let lease = match check {
-                    PodCheck::Passed => None,
-                    PodCheck::ReadLease(decision) => decision.evidence.lease,
-                    PodCheck::Failed => return Step::End(PassEnd::Interrupted),
-                };
-                lease.map_or(Step::Patch, Step::ReadLease)
-            }
-            Step::ReadLease(before) => match api.store().lease(self.node) {
-                LeaseRead::Renewed { fingerprint, .. } if fingerprint != *before => {
-                    Step::End(PassEnd::Interrupted)
-                }
-                _ => Step::Patch,
-            },
-            Step::Patch => {
-                for pod in self.listed.drain(..PODS_AT_ONCE.min(self.listed.len())) {
-                    if let Some(version) = api.mark_pod(env.now(), self.node, pod) {
-                        let version = version.to_string();
-                        let pod = MarkedPod {
-                            name: pod.name(),
-                            version,
-                            ..MarkedPod::default()
-                        };
-                        marks.pod_marked(&self.outage, Some(pod));
-                    }
-                    self.patched += 1;
-                }
-                Step::Patch
-            }
-            Step::End(end) => Step::End(*end),
-        }
-    }
+fn check(env: &Env, api: &ApiServer, node: NodeId, also: AlsoRead) -> Option<Box<LiveNode>> {
+    let (seen, _) = api.store().get(node)?;
+    Some(Box::new(LiveNode {
+        mode: mode_of(env, &seen.node.name),
+        seen: *seen,
+        boot_id: String::new(),
+        lease: match also {
+            AlsoRead::Lease => api.store().lease(node),
+            _ => LeaseRead::None,
+        },
+        is_fenced: false,
+    }))
 }

@@ -55,7 +55,6 @@ impl KubeClient {
                 self.call(env, api, Call::Write(attempt), operation);
             }
             attempt::Next::Done(begun, end) => {
-                self.pass_to_pod_marker(env, api, &begun, &end);
                 let decision = begun.decision;
                 if matches!(end, WriteEnd::PodsOnly(Mode::Enforce))
                     && let Some(node) = env.hosts.named(&decision.node.name)
@@ -64,6 +63,7 @@ impl KubeClient {
                     env.record(What::PodsMarked {
                         by: self.me,
                         node,
+                        is_node_due: decision.node_mark_in.is_some_and(|left| left.is_zero()),
                         evidence_began,
                         // No precondition can cover a status update that follows the read.
                         kubelet_wrote: api.store().kubelet_wrote_as_read(node, evidence_began),

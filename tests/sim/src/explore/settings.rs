@@ -1,5 +1,5 @@
-//! Adds random pools, database pods, a fencer, obstacles to heartbeat requests and starved aggregators to
-//! a seed's schedule.
+//! Adds random pools, database pods, a fencer, Services, obstacles to heartbeat requests and to the marks of pods,
+//! and starved aggregators to a seed's schedule.
 
 use std::num::NonZeroU32;
 
@@ -11,6 +11,7 @@ use swimlet_scenario::{Profile, Span};
 
 /// Separates these random numbers from those of the faults and of the world.
 const STREAM: u64 = u64::from_be_bytes(*b"settings");
+const SERVICES_STREAM: u64 = u64::from_be_bytes(*b"services");
 
 /// Generates the scenario of [`generate`], with random settings for about half of the seeds. A few
 /// become long runs in external mode.
@@ -21,6 +22,7 @@ pub fn generate_file(seed: u64) -> ScenarioFile {
     if !rng.one_in(2) {
         add_settings(&mut file, &mut rng);
     }
+    add_services(&mut file, &mut Rng::new(seed ^ SERVICES_STREAM));
     sometimes_make_external(&mut file, seed);
     file
 }
@@ -54,6 +56,33 @@ fn add_settings(file: &mut ScenarioFile, rng: &mut Rng) {
         // Marks may come later, and the run must last long enough to show that they come.
         let lasts = file.scenario.lasts.duration() + STARVED_EXTRA_TIME;
         file.scenario.lasts = Span::from_secs(lasts.as_secs());
+    }
+}
+
+/// Adds Services that the loss of a few nodes can empty, and sometimes failing probes and a webhook on pods.
+fn add_services(file: &mut ScenarioFile, rng: &mut Rng) {
+    let nodes = file.scenario.topology.nodes;
+    for _ in 0..nodes.min(12) {
+        let size = rng.pick(&[1, 2, 2, 2, 3]);
+        let members = (0..size).map(|_| rng.up_to(u64::from(nodes) - 1) as u32);
+        file.settings.push(Setting {
+            nodes: Some(members.collect()),
+            ..Setting::new(Feature::Service {
+                node_local: rng.one_in(10),
+            })
+        });
+    }
+    if rng.one_in(3) {
+        (file.settings).push(setting(rng, &file.scenario, Feature::FailingProbe));
+    }
+    if rng.one_in(4) {
+        let latency = Span::from_secs(rng.pick(&[0, 2, 5, 30]));
+        let denies = latency == Span::ZERO || rng.one_in(3);
+        (file.settings).push(setting(
+            rng,
+            &file.scenario,
+            Feature::PodWebhook { latency, denies },
+        ));
     }
 }
 

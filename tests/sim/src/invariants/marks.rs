@@ -44,7 +44,7 @@ impl Checker for Fresh {
 }
 
 /// With packet loss, the last probes before a failure may go unanswered too.
-const LOST_PROBES: Duration = Duration::from_secs(3);
+pub(super) const LOST_PROBES: Duration = Duration::from_secs(3);
 /// The least delay that the manual promises for a node with a database pod.
 const DATABASE_WAIT: Duration = Duration::from_secs(40);
 
@@ -89,6 +89,33 @@ impl Delayed {
         let delays = samples.map(|at| mark_delay(&self.settings, node, at, default));
         delays.min().unwrap_or_default()
     }
+
+    /// Checks a mark of the second step.
+    fn check(
+        &self,
+        facts: &dyn Facts,
+        node: NodeId,
+        at: Moment,
+        what: &str,
+        reporter: &mut Reporter<'_>,
+    ) {
+        let rejected = self.rejected.values().filter(|(_, it)| it.contains(&node));
+        let until = rejected.map(|(at, _)| *at).min().unwrap_or(at);
+        let Some(failed_at) = last_healthy(facts, node, until) else {
+            return;
+        };
+        // A reading from an earlier outage proves nothing about this one.
+        let is_proven_off = facts.proven_off_at(node).is_some_and(|at| at >= failed_at);
+        let (failed_for, delay) = (at.since(failed_at), self.delay(facts, node, at));
+        if failed_for + LOST_PROBES < delay && !is_proven_off && !self.shutting_down.contains(&node)
+        {
+            let text = format!(
+                "{what} {} was marked {failed_for:?} after the failure, with a delay of {delay:?}",
+                node.0
+            );
+            reporter.add(Name::Delayed, text);
+        }
+    }
 }
 
 /// The node mark delay of a node's pool, or the wait for its database pod.
@@ -113,43 +140,31 @@ impl Checker for Delayed {
                 self.unknown_until.insert(*node, record.at);
                 return;
             }
-            What::Written { node, .. } if !self.shutting_down.contains(node) => *node,
+            What::Written { node, .. } => *node,
             _ => return,
         };
-        let rejected = self.rejected.values().filter(|(_, it)| it.contains(&node));
-        let until = rejected.map(|(at, _)| *at).min().unwrap_or(record.at);
-        let Some(failed_at) = last_healthy(facts, node, until) else {
-            return;
-        };
-        // A reading from an earlier outage proves nothing about this one.
-        let is_proven_off = facts.proven_off_at(node).is_some_and(|at| at >= failed_at);
-        let failed_for = record.at.since(failed_at);
-        let delay = self.delay(facts, node, record.at);
-        if failed_for + LOST_PROBES < delay && !is_proven_off {
-            let text = format!(
-                "node {} was marked {failed_for:?} after it failed, with a delay of {delay:?}",
-                node.0
-            );
-            reporter.add(Name::Delayed, text);
-        }
+        self.check(facts, node, record.at, "node", reporter);
     }
 
     fn check_state(&mut self, facts: &dyn Facts, reporter: &mut Reporter<'_>) {
-        let nodes = (0..facts.nodes()).map(NodeId);
-        self.shutting_down = nodes.filter(|it| facts.announces_shutdown(*it)).collect();
         let changes = &facts.pod_changes()[self.pod_changes_checked..];
         self.pod_changes_checked += changes.len();
         for change in changes.iter().filter(|it| it.write == PodWrite::Mark) {
-            // No precondition can cover a revert of the Node that follows the pod marker's read.
+            // No precondition can cover a revert of the Node that follows the pod controller's read.
             let was_unknown = (self.unknown_until.get(&change.node))
                 .is_some_and(|until| change.at.since(*until) <= SETTING_SEEN_WITHIN);
             if !change.is_replica && change.node_status != ReadyStatus::Unknown && !was_unknown {
-                let node = change.node.0;
-                let text =
-                    format!("a pod of node {node} is no replica, and did not wait for its Node");
-                reporter.add(Name::Delayed, text);
+                self.check(
+                    facts,
+                    change.node,
+                    change.at,
+                    "a pod with state of node",
+                    reporter,
+                );
             }
         }
+        let nodes = (0..facts.nodes()).map(NodeId);
+        self.shutting_down = nodes.filter(|it| facts.announces_shutdown(*it)).collect();
     }
 }
 
@@ -240,7 +255,10 @@ impl Obedient {
             && change.at <= until
         {
             self.pod_changes_checked += 1;
-            if matches!(change.write, PodWrite::Mark | PodWrite::Restore) {
+            if matches!(
+                change.write,
+                PodWrite::Mark | PodWrite::Restore | PodWrite::Correct
+            ) {
                 self.check(change.at, change.node, "a pod of node", reporter);
             }
         }

@@ -207,7 +207,11 @@ impl<'a> Run<'a> {
             What::Written {
                 node, verdict, by, ..
             } => self.log.marks.push((at, *node, *verdict, *by)),
-            What::PodsMarked { node, .. } => self.log.pod_marks.push((at, *node)),
+            What::PodsMarked {
+                node,
+                is_node_due: false,
+                ..
+            } => self.log.pod_marks.push((at, *node)),
             What::InTree { node } => self.log.in_tree.push((at, *node)),
             What::TakenBack { ours: true, .. } => self.log.reverted += 1,
             What::Noticed { notice, .. } => self.log.notices.push((at, notice.clone())),

@@ -154,7 +154,15 @@ impl Facts for World {
     }
 
     fn has_pending_pods(&self, node: NodeId) -> bool {
-        self.ready(node).is_some_and(|ready| ready.ours) && self.api.ready_pods(node).count() > 0
+        self.ready(node).is_some_and(|ready| ready.ours) && self.api.ready_pods(node) > 0
+    }
+
+    fn pod_admission(&self, node: NodeId) -> (Duration, bool) {
+        self.env.settings.pod_admission(node, self.env.now())
+    }
+
+    fn pods_obstructed_at(&self, node: NodeId) -> Option<Moment> {
+        self.api.pods_obstructed_at(node)
     }
 
     fn datagrams_sent(&self) -> u64 {

@@ -54,6 +54,7 @@ struct FakeRun {
     pod_changes: Vec<PodChange>,
     announces_shutdown: bool,
     has_pending_pods: bool,
+    pods_obstructed_at: Option<Moment>,
     datagrams: u64,
 }
 
@@ -79,6 +80,7 @@ impl Default for FakeRun {
             pod_changes: Vec::new(),
             announces_shutdown: false,
             has_pending_pods: false,
+            pods_obstructed_at: None,
             datagrams: 0,
         }
     }
@@ -91,6 +93,10 @@ impl Facts for FakeRun {
 
     fn topology(&self) -> &Topology {
         &self.topology
+    }
+
+    fn pods_obstructed_at(&self, _: NodeId) -> Option<Moment> {
+        self.pods_obstructed_at
     }
 
     fn datagrams_sent(&self) -> u64 {
@@ -236,6 +242,7 @@ fn a_mark_of_pods_is_checked_like_that_of_a_node() {
         let what = What::PodsMarked {
             by: MemberId(1),
             node: NODE,
+            is_node_due: false,
             evidence_began: at(began),
             kubelet_wrote: Some(at(10)),
         };

@@ -21,6 +21,7 @@ mod overload;
 mod pods;
 mod restores;
 mod scenario;
+mod services;
 mod settings;
 mod stalls;
 mod world;

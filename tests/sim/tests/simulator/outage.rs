@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use swimlet_sim::{Facts, Invariants, NodeId, PodChange, PodWrite, ScenarioFile, Span, World};
+use swimlet_sim::{
+    Facts, Invariants, NodeId, PodChange, PodWrite, ScenarioFile, Span, What, World,
+};
 
 pub(crate) const NODE: NodeId = NodeId(7);
 pub(crate) const REPLICAS: usize = 3;
@@ -42,6 +44,11 @@ pub(crate) fn scenario(more: &str, faults: &[(f64, u64, &str)]) -> String {
 
 /// Runs a scenario's faults under the invariants.
 pub(crate) fn run(text: &str, seed: u64) -> World {
+    run_with_leaders(text, seed).0
+}
+
+/// Like [`run`], and also returns when each leader was elected.
+pub(crate) fn run_with_leaders(text: &str, seed: u64) -> (World, Vec<f64>) {
     let ScenarioFile {
         scenario, settings, ..
     } = ScenarioFile::parse(text).unwrap();
@@ -54,14 +61,19 @@ pub(crate) fn run(text: &str, seed: u64) -> World {
         }
     }
     let mut invariants = Invariants::with_settings(world.began(), &settings);
+    let mut leaders = Vec::new();
     while world.now().since(world.began()) < scenario.lasts.duration() {
         world.run_until(Duration::from_secs(1), |world| !world.records().is_empty());
         let records = world.take_records();
+        let elections = records
+            .iter()
+            .filter(|it| matches!(it.what, What::Leads { .. }));
+        leaders.extend(elections.map(|it| it.at.since(world.began()).as_secs_f64()));
         invariants.records(&world, &records);
         invariants.look(&world);
     }
     assert_eq!(invariants.violations(), [], "seed {seed}\n{text}");
-    world
+    (world, leaders)
 }
 
 /// The changes of a node's pods, with their times.

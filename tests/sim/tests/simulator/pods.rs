@@ -1,4 +1,4 @@
-//! The production pod marker in a small simulated cluster.
+//! The production pod controller in a small simulated cluster.
 
 use std::time::Duration;
 
@@ -42,24 +42,15 @@ fn is_unknown(world: &World) -> bool {
     world.ready(NODE).unwrap().status == ReadyStatus::Unknown
 }
 
-/// A cluster whose leader has just marked a crashed Node, and of its pods only the replicas.
-fn just_marked() -> World {
-    let mut world = settled(Topology::default());
-    world.inject(crash(target()));
-    assert!(world.run_until(secs(45), is_unknown));
-    assert_eq!(patched(&world), REPLICAS);
-    world
-}
-
 #[test]
-fn replicas_are_marked_after_3_s_and_the_other_pods_with_their_node() {
+fn replicas_are_marked_after_3_s_and_the_other_pods_just_before_their_node() {
     let mut world = settled(Topology::default());
     world.inject(crash(target()));
-    world.run_for(secs(4));
-    assert_eq!(patched(&world), REPLICAS);
-    assert!(world.run_until(secs(41), is_unknown));
-    assert_eq!(patched(&world), REPLICAS);
-    world.run_for(secs(1));
+    for time in [4, 35] {
+        world.run_for(secs(time));
+        assert_eq!(patched(&world), REPLICAS);
+    }
+    assert!(world.run_until(secs(6), is_unknown));
     assert_eq!(patched(&world), PODS);
 }
 
@@ -86,15 +77,13 @@ fn pods_that_kubernetes_left_ready_are_marked_after_a_pause() {
 
 #[test]
 fn pods_follow_their_node_although_each_request_takes_over_two_seconds() {
-    let mut world = just_marked();
+    let mut world = settled(Topology::default());
+    world.inject(crash(target()));
+    world.run_for(secs(10));
     let by = Span::from_millis(2_500);
     world.inject(Fault::ApiSlow { by });
+    assert!(world.run_until(secs(90), is_unknown));
+    assert_eq!(patched(&world), REPLICAS, "no live check was recent enough");
     world.run_for(secs(15));
-    assert_eq!(
-        patched(&world),
-        REPLICAS,
-        "the kubelet may yet revert the mark"
-    );
-    world.run_for(secs(30));
     assert_eq!(patched(&world), PODS);
 }

@@ -29,10 +29,14 @@ fn violations_if_ignored(file: &ScenarioFile) -> Vec<Name> {
 /// Exploration has no expectations, so it depends on these.
 #[test]
 fn the_invariants_detect_a_judge_that_ignores_a_setting() {
+    // An early second step is found at its pod with state, and at its Node.
     for (name, expected) in [
         ("pool-limit", &[Name::Obedient][..]),
-        ("pool-policies", &[Name::Obedient, Name::Delayed]),
-        ("database-waits", &[Name::Delayed; 3]),
+        (
+            "pool-policies",
+            &[Name::Obedient, Name::Delayed, Name::Delayed],
+        ),
+        ("database-waits", &[Name::Delayed; 6]),
     ] {
         assert_eq!(violations_if_ignored(&load_file(name)), expected, "{name}");
     }
@@ -60,7 +64,7 @@ fn random_settings_keep_the_faults_round_trip_and_cover_every_feature() {
             }
         }
     }
-    assert_eq!(kinds.len(), 9);
+    assert_eq!(kinds.len(), 12);
 }
 
 #[test]

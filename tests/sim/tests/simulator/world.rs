@@ -127,7 +127,7 @@ fn a_rebooted_node_becomes_ready_and_is_marked_again_after_a_second_crash() {
 fn a_seed_reproduces_its_run_and_the_golden_trace_hash() {
     /// Update this when the behaviour of the mesh or the judge changes. If it differs without such
     /// a change, the simulator is not deterministic across machines.
-    const TRACE: u64 = 0xf90c_5fd0_d7db_33bc;
+    const TRACE: u64 = 0x0767_4e9e_ca2a_5a51;
     let run = |seed: u64| {
         let mut world = formed(20, seed);
         world.inject(Fault::Weather {

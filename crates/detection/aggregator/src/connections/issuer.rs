@@ -225,7 +225,7 @@ async fn list(
     node: &NodeRef,
     is_control_plane: bool,
 ) -> Result<Listing, Fault> {
-    // From the watch cache, as the pod marker does. A finished pod has released its address.
+    // From the watch cache, as the pod controller does. A finished pod has released its address.
     let fields = format!(
         "spec.nodeName={},status.phase!=Succeeded,status.phase!=Failed",
         node.name

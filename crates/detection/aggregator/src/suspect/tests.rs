@@ -1,4 +1,4 @@
-use swimlet_judge::{Config, Input, NodeSeen};
+use swimlet_judge::{Config, Input, NodeSeen, PodOrder};
 use swimlet_protocol::MemberKey;
 
 use super::*;
@@ -30,6 +30,7 @@ pub(crate) fn explained(reason: &str, verdict: Verdict) -> Explanation {
             transition: None,
         }),
         hold: false,
+        cordoned: false,
         deleting: false,
         lifecycle: Vec::new(),
         agentless: false,
@@ -83,10 +84,23 @@ fn a_mark_of_replicas_counts_after_4_s_of_complete_evidence_of_an_unreachable_ho
     };
     for verdict in Verdict::ALL {
         let expected = verdict == Verdict::Unreachable;
-        assert_eq!(counts(verdict, true, 4_000, PodOrder::Mark), expected);
+        assert_eq!(
+            counts(verdict, true, 4_000, PodOrder::MarkReplicas),
+            expected
+        );
     }
-    assert!(!counts(Verdict::Unreachable, false, 4_000, PodOrder::Mark));
-    assert!(!counts(Verdict::Unreachable, true, 3_999, PodOrder::Mark));
+    assert!(!counts(
+        Verdict::Unreachable,
+        false,
+        4_000,
+        PodOrder::MarkReplicas
+    ));
+    assert!(!counts(
+        Verdict::Unreachable,
+        true,
+        3_999,
+        PodOrder::MarkReplicas
+    ));
     assert!(!counts(Verdict::Unreachable, true, 4_000, PodOrder::Wait));
 }
 

@@ -1,428 +1,610 @@
-use swimlet_judge::{ReadyCondition, ReadyStatus};
+//! The controller against a small cluster whose calls take no time, unless a test makes them hang.
+
+use std::sync::Arc;
+
+use swimlet_judge::{LeaseRead, Mode, PodReport, ReadyStatus};
 
 use super::*;
-use crate::fixtures::{decision, fresh, ready};
+use crate::fault::Fault;
+use crate::fixtures::{fresh, ready};
+use crate::limits::{POD_PATCHES_AT_ONCE, SLOW_PATCHES_AT_ONCE};
 
-pub(super) fn at(seconds: u64) -> Moment {
-    Moment::ORIGIN + Duration::from_secs(seconds)
+const MARKED: Readiness = Readiness::Marked {
+    age: Duration::ZERO,
+    is_healthy: true,
+};
+const STEP: Duration = Duration::from_millis(100);
+
+struct Cluster {
+    controller: PodController,
+    now: Moment,
+    may_write: bool,
+    judge_runs: bool,
+    /// The pods of each node. Each is an endpoint of one Service, which has another on the host `other`.
+    pods: BTreeMap<NodeRef, BTreeMap<PodName, Readiness>>,
+    open_cases: BTreeSet<NodeName>,
+    live: LiveNode,
+    version: u64,
+    /// What happens to the patches in a namespace: how long they take, and how they fail.
+    admission: BTreeMap<&'static str, (Duration, Option<Fault>)>,
+    check_takes: Duration,
+    /// The calls that are not answered yet, and when they will be.
+    waiting: Vec<(Moment, Action)>,
+    log: Vec<Action>,
 }
 
-pub(super) fn now(seconds: u64) -> Now<'static> {
-    Now {
-        moment: at(seconds),
-        may_act: true,
-        mode_of: &|_| Mode::Enforce,
+fn node(index: usize) -> NodeRef {
+    NodeRef {
+        name: format!("n{index}").parse().unwrap(),
+        uid: format!("u{index}").into(),
     }
 }
 
-pub(super) fn paused(seconds: u64) -> Now<'static> {
-    Now {
-        may_act: false,
-        ..now(seconds)
+fn basis() -> OrderBasis {
+    OrderBasis {
+        ready: fresh().ready,
+        lease: Some(1),
+        agent_known_for: Duration::MAX,
+        ..OrderBasis::default()
     }
 }
 
-pub(super) fn node() -> NodeRef {
-    fresh().node
-}
-
-pub(super) fn marked() -> NodeSeen {
-    let ready = Some(ReadyCondition {
-        ours: true,
-        ..ready(ReadyStatus::Unknown)
-    });
-    NodeSeen { ready, ..fresh() }
-}
-
-pub(super) fn marked_by_another() -> NodeSeen {
-    let ready = Some(ready(ReadyStatus::Unknown));
-    NodeSeen { ready, ..fresh() }
-}
-
-pub(super) fn seeing(seen: &NodeSeen) -> PodMarks {
-    let mut marks = PodMarks::new(1);
-    marks.node_updated(at(0), seen);
-    marks.set_order(at(0), &seen.node, PodOrder::Mark);
-    marks
-}
-
-pub(super) fn with_decision() -> PodMarks {
-    let mut marks = seeing(&fresh());
-    marks.set_open_cases(at(0), BTreeSet::new());
-    marks.pods_only(at(0), &decision(), false);
-    marks
-}
-
-fn with_marked_nodes(count: usize) -> PodMarks {
-    let mut marks = PodMarks::new(1);
-    for index in 0..count {
-        let mut seen = marked();
-        seen.node.uid = format!("u{index}").into();
-        marks.node_updated(at(0), &seen);
-        marks.set_order(at(0), &seen.node, PodOrder::Mark);
+const fn lease(fingerprint: u64) -> LeaseRead {
+    LeaseRead::Renewed {
+        fingerprint,
+        duration: None,
+        may_have_ended: false,
     }
-    marks
 }
 
-pub(super) fn passes(marks: &mut PodMarks, now: Now) -> Vec<Outage> {
-    marks.due(now, true, 0).0
+const fn secs(seconds: u64) -> Duration {
+    Duration::from_secs(seconds)
 }
 
-#[track_caller]
-pub(super) fn only_pass(marks: &mut PodMarks, now: Now) -> Outage {
-    let [pass] = passes(marks, now).try_into().unwrap();
-    pass
-}
-
-#[test]
-fn a_pass_waits_for_the_lead_for_the_writer_and_for_a_free_place() {
-    let mut marks = with_marked_nodes(NODES_AT_ONCE + 2);
-    assert_eq!(marks.due(now(0), false, 0).0, []);
-    assert_eq!(marks.due(now(0), true, 1).0, []);
-    let running = passes(&mut marks, now(0));
-    assert_eq!(running.len(), NODES_AT_ONCE);
-    marks.node_removed(&running[0].node);
-    assert_eq!(passes(&mut marks, now(0)), []);
-    marks.ended(at(0), &running[0], PassEnd::Interrupted);
-    assert_eq!(passes(&mut marks, now(0)).len(), 1);
-}
-
-#[test]
-fn a_lasting_backlog_of_the_writer_leaves_room_for_one_pass() {
-    let mut marks = with_marked_nodes(3);
-    assert_eq!(marks.due(now(29), true, 1), (vec![], Some(at(30))));
-    assert_eq!(marks.due(now(30), true, 1).0.len(), 1);
-    assert_eq!(passes(&mut marks, now(30)).len(), 2);
-}
-
-fn lose_api(marks: &mut PodMarks, from: u64, to: u64) {
-    marks.set_api_health(at(from), ApiHealth::Failing);
-    marks.set_api_health(at(to), ApiHealth::Failing);
-    marks.set_api_health(at(to), ApiHealth::Working);
-}
-
-#[test]
-fn the_pods_of_an_old_mark_wait_for_a_revert_after_up_to_three_api_outages() {
-    let mut young = seeing(&marked());
-    lose_api(&mut young, 5, 9);
-    only_pass(&mut young, now(9));
-
-    let mut marks = seeing(&marked());
-    for (from, to) in [(5, 10), (20, 120), (122, 124)] {
-        lose_api(&mut marks, from, to);
-        assert_eq!(marks.due(now(to), true, 0), (vec![], Some(at(to + 15))));
-    }
-    lose_api(&mut marks, 126, 138);
-    only_pass(&mut marks, now(139));
-}
-
-#[test]
-fn an_api_outage_stops_the_patches_of_a_running_pass() {
-    let mut marks = seeing(&marked());
-    let pass = only_pass(&mut marks, now(0));
-    lose_api(&mut marks, 1, 10);
-    assert!(!marks.may_mark(now(24), &pass));
-    assert!(marks.may_mark(now(25), &pass));
-}
-
-#[test]
-fn a_mark_that_appears_after_an_api_outage_waits_unless_this_aggregator_has_just_made_it() {
-    let mut marks = seeing(&fresh());
-    lose_api(&mut marks, 0, 10);
-    marks.node_updated(at(11), &marked());
-    assert_eq!(marks.due(now(11), true, 0), (vec![], Some(at(25))));
-    marks.node_marked(at(11), &node(), Some(1));
-    only_pass(&mut marks, now(11));
-}
-
-#[test]
-fn an_api_outage_before_a_mark_uses_up_none_of_its_waits() {
-    let seen_much_later: fn(&mut PodMarks) = |marks| marks.node_updated(at(25), &marked());
-    let made_right_after: fn(&mut PodMarks) = |marks| marks.node_marked(at(11), &node(), Some(1));
-    for mark in [seen_much_later, made_right_after] {
-        let mut marks = seeing(&fresh());
-        lose_api(&mut marks, 0, 10);
-        mark(&mut marks);
-        for to in [40, 50, 60] {
-            lose_api(&mut marks, to - 5, to);
+impl Cluster {
+    /// Each node gets so many pods in each of these namespaces.
+    fn new(nodes: usize, namespaces: &[(&str, usize)]) -> Self {
+        let pods = |node: usize| {
+            let names = namespaces.iter().flat_map(move |(namespace, pods)| {
+                (0..*pods).map(move |pod| PodName {
+                    namespace: (*namespace).to_owned(),
+                    name: format!("{node}-{pod:03}"),
+                })
+            });
+            names.map(|name| (name, Readiness::Ready)).collect()
+        };
+        Self {
+            controller: PodController::new(1),
+            now: Moment::ORIGIN,
+            may_write: true,
+            judge_runs: true,
+            pods: (0..nodes).map(|index| (node(index), pods(index))).collect(),
+            open_cases: BTreeSet::new(),
+            live: LiveNode {
+                seen: fresh(),
+                mode: Mode::Enforce,
+                boot_id: "first".to_owned(),
+                lease: lease(1),
+                is_fenced: false,
+            },
+            version: 1,
+            admission: BTreeMap::new(),
+            check_takes: Duration::ZERO,
+            waiting: Vec::new(),
+            log: Vec::new(),
         }
-        assert_eq!(marks.due(now(60), true, 0), (vec![], Some(at(75))));
+    }
+
+    fn with_a_pod() -> Self {
+        Self::new(1, &[("web", 1)])
+    }
+
+    fn order(&mut self, order: PodOrder) -> &mut Self {
+        if order == PodOrder::MarkRemaining {
+            self.live.seen.ready = Some(ready(ReadyStatus::Unknown));
+        }
+        for node in self.pods.keys() {
+            self.controller.set_order(self.now, node, order, basis());
+        }
+        self
+    }
+
+    fn run(&mut self, time: Duration) -> &mut Self {
+        let end = self.now + time;
+        self.settle();
+        while self.now < end {
+            self.now += STEP;
+            self.settle();
+        }
+        self
+    }
+
+    fn settle(&mut self) {
+        if self.judge_runs {
+            (self.controller).set_open_cases(self.now, self.open_cases.clone());
+        }
+        loop {
+            let may_write = self.may_write;
+            let now = Now {
+                moment: self.now,
+                leads: true,
+                may_write: &|_| may_write,
+            };
+            for action in self.controller.poll(now) {
+                self.begin(action);
+            }
+            let patches = self
+                .waiting
+                .iter()
+                .filter(|it| matches!(it.1, Action::Patch { .. }));
+            assert!(patches.count() <= POD_PATCHES_AT_ONCE);
+            let Some(index) = self.waiting.iter().position(|it| it.0 <= self.now) else {
+                return;
+            };
+            let (_, call) = self.waiting.remove(index);
+            let (id, answer) = self.answer(call);
+            self.controller.answer(self.now, id, answer);
+        }
+    }
+
+    fn begin(&mut self, action: Action) {
+        self.log.push(action.clone());
+        let takes = match &action {
+            Action::List { .. } | Action::ReadContexts { .. } => Duration::ZERO,
+            Action::Check { .. } => self.check_takes,
+            Action::Patch { pod, .. } => {
+                (self.admission.get(&*pod.name.namespace)).map_or(Duration::ZERO, |it| it.0)
+            }
+            Action::Cancel(cancelled) => {
+                (self.waiting)
+                    .retain(|it| !matches!(it.1, Action::Patch { id, .. } if id == *cancelled));
+                Duration::ZERO
+            }
+            _ => return,
+        };
+        self.waiting.push((self.now + takes, action));
+    }
+
+    fn answer(&mut self, call: Action) -> (CallId, Answer) {
+        match call {
+            Action::List { id, node, .. } => {
+                let pods = self.pods[&node]
+                    .iter()
+                    .map(|(name, it)| listed(&node, name, *it));
+                (id, Answer::Listed(Ok((pods.collect(), self.version))))
+            }
+            Action::ReadContexts { id, mut pods } => {
+                pods.iter_mut().for_each(add_context);
+                (id, Answer::Contexts(pods, None))
+            }
+            Action::Check { id, node, .. } => {
+                let mut live = Box::new(self.live.clone());
+                live.seen.node = node;
+                (id, Answer::Checked(Ok(Some(live))))
+            }
+            Action::Patch {
+                id,
+                node,
+                pod,
+                change,
+            } => {
+                if let Some((_, Some(fault))) = self.admission.get(&*pod.name.namespace) {
+                    return (id, Answer::Patched(Err(fault.clone())));
+                }
+                let readiness = if change == Change::Restore {
+                    Readiness::Ready
+                } else {
+                    MARKED
+                };
+                self.pods
+                    .get_mut(&node)
+                    .unwrap()
+                    .insert(pod.name, readiness);
+                self.version += 1;
+                (id, Answer::Patched(Ok(self.version)))
+            }
+            Action::Cancel(id) => (id, Answer::Patched(Err(Fault::Timeout(secs(3))))),
+            other => unreachable!("{other:?}"),
+        }
+    }
+
+    fn set_all(&mut self, readiness: Readiness) -> &mut Self {
+        let pods = self.pods.values_mut().flat_map(BTreeMap::values_mut);
+        pods.for_each(|pod| *pod = readiness);
+        self
+    }
+
+    fn ready_in(&self, namespace: &str) -> usize {
+        let pods = self.pods.values().flatten();
+        pods.filter(|(name, it)| name.namespace == namespace && it.is_ready())
+            .count()
+    }
+
+    fn ready(&self) -> usize {
+        self.ready_in("web")
+    }
+
+    fn count(&self, is_counted: fn(&Action) -> bool) -> usize {
+        self.log.iter().filter(|it| is_counted(it)).count()
+    }
+
+    fn lists(&self) -> usize {
+        self.count(|it| matches!(it, Action::List { .. }))
+    }
+
+    fn reports(&self) -> Vec<PodReport> {
+        let report = |action: &Action| match action {
+            Action::Report(_, report) => Some(*report),
+            _ => None,
+        };
+        let mut reports = Vec::from_iter(self.log.iter().filter_map(report));
+        reports.dedup();
+        reports
     }
 }
 
-#[test]
-fn pods_under_another_writers_unknown_do_not_wait_after_an_api_outage() {
-    let mut marks = seeing(&marked_by_another());
-    lose_api(&mut marks, 0, 60);
-    only_pass(&mut marks, now(60));
-}
-
-#[test]
-fn a_late_mark_of_a_replaced_node_is_ignored() {
-    let mut marks = seeing(&marked());
-    marks.node_removed(&node());
-    let mut successor = fresh();
-    successor.node.uid = "new".into();
-    marks.node_updated(at(0), &successor);
-    marks.node_marked(at(0), &node(), Some(1));
-    assert_eq!(passes(&mut marks, now(0)), []);
-}
-
-#[test]
-fn a_pause_a_hold_observe_mode_or_a_revert_stops_the_patches() {
-    let mut marks = seeing(&marked());
-    let pass = only_pass(&mut marks, now(0));
-    assert!(marks.may_mark(now(60), &pass));
-    assert!(!marks.may_mark(paused(60), &pass));
-    let observed = Now {
-        mode_of: &|_| Mode::Observe,
-        ..now(60)
+fn listed(node: &NodeRef, name: &PodName, readiness: Readiness) -> Pod {
+    let traits = Traits {
+        owner: Owner::ReplicaSet,
+        has_claim: name.namespace == "db",
+        ..Traits::default()
     };
-    assert!(!marks.may_mark(observed, &pass));
-    for seen in [
-        NodeSeen {
-            hold: true,
-            ..marked()
+    Pod {
+        name: name.clone(),
+        facts: PodFacts {
+            readiness,
+            traits,
+            context: None,
         },
-        fresh(),
-    ] {
-        marks.node_updated(at(60), &seen);
-        assert!(!marks.may_mark(now(60), &pass));
+        source: PodSource {
+            owner: node.name.to_string(),
+            ..PodSource::default()
+        },
     }
 }
 
-#[test]
-fn a_pass_neither_serves_nor_finishes_the_next_outage() {
-    let mut marks = seeing(&marked());
-    let old = only_pass(&mut marks, now(0));
-    marks.node_marked(at(1), &node(), Some(2));
-    assert!(!marks.may_mark(now(1), &old));
-    marks.ended(at(1), &old, PassEnd::Done(1));
-    assert_ne!(only_pass(&mut marks, now(1)), old);
+fn add_context(pod: &mut Pod) {
+    let mut service = Service::new("web", false);
+    let hosts = [pod.source.owner.as_str(), "other"];
+    service.add_slice(
+        SliceKind::default(),
+        hosts.map(|it| (it.parse().unwrap(), true)),
+    );
+    pod.facts.context = Some(PodContext {
+        services: vec![Arc::new(service)],
+        is_outdated: false,
+    });
 }
 
 #[test]
-fn replicas_do_not_wait_for_the_writers_backlog() {
-    assert_eq!(with_decision().due(now(0), true, 100).0.len(), 1);
+fn the_steps_follow_the_orders_and_nothing_is_called_without_one() {
+    let mut cluster = Cluster::new(1, &[("db", 1), ("web", 20)]);
+    cluster.order(PodOrder::MarkReplicas).run(Duration::ZERO);
+    assert_eq!((cluster.ready(), cluster.ready_in("db")), (0, 1));
+    assert_eq!(cluster.controller.marked_replicas(&node(0)).count(), 20);
+    cluster.order(PodOrder::MarkAll).run(Duration::ZERO);
+    assert_eq!(
+        (cluster.ready_in("db"), cluster.reports()),
+        (0, vec![PodReport::AllMarked])
+    );
+    cluster.order(PodOrder::Restore).run(Duration::ZERO);
+    assert_eq!((cluster.ready(), cluster.ready_in("db")), (20, 0));
+    assert_eq!(cluster.controller.marked_replicas(&node(0)).count(), 0);
+    for order in [PodOrder::Wait, PodOrder::Leave] {
+        cluster.order(order).log.clear();
+        assert_eq!(cluster.run(secs(60)).log.len(), 0);
+    }
+    assert!(cluster.controller.nodes.is_empty() && cluster.controller.next_wake().is_none());
 }
 
 #[test]
-fn no_replica_is_marked_while_the_judge_is_stalled() {
-    let mut marks = with_decision();
-    let pass = only_pass(&mut marks, now(0));
-    marks.found_ready_pods(at(0), &pass, 1);
-    assert_eq!(marks.pending(), [], "its Node is not Unknown");
-    marks.node_updated(at(1), &fresh());
-    assert!(marks.may_mark(now(3), &pass));
-    assert!(!marks.may_mark(now(4), &pass));
-    marks.set_open_cases(at(4), BTreeSet::new());
-    assert!(marks.may_mark(now(7), &pass));
+fn a_waiting_pod_leaves_within_a_second_of_becoming_a_replica() {
+    let mut cluster = Cluster::with_a_pod();
+    cluster.open_cases.insert("other".parse().unwrap());
+    assert_eq!(
+        cluster.order(PodOrder::MarkReplicas).run(secs(5)).ready(),
+        1
+    );
+    cluster.open_cases.clear();
+    assert_eq!(cluster.run(secs(1)).ready(), 0);
 }
 
 #[test]
-fn another_order_or_an_unknown_ends_a_decision_and_a_withdrawn_one_never_begins() {
-    let endings: [fn(&mut PodMarks); 2] = [
-        |marks| marks.set_order(at(1), &node(), PodOrder::Wait),
-        |marks| marks.node_updated(at(1), &marked_by_another()),
+fn a_case_that_opens_during_a_pass_stops_the_patches_that_rely_on_its_host() {
+    let mut cluster = Cluster::with_a_pod();
+    cluster.check_takes = secs(1);
+    cluster.order(PodOrder::MarkReplicas).run(STEP);
+    cluster.open_cases.insert("other".parse().unwrap());
+    assert_eq!(cluster.run(secs(5)).ready(), 1);
+}
+
+#[test]
+fn whatever_forbids_a_write_stops_both_steps() {
+    let changes: [fn(&mut Cluster); 9] = [
+        |it| it.may_write = false,
+        |it| it.judge_runs = false,
+        |it| it.check_takes = Duration::from_millis(2_100),
+        |it| it.live.lease = lease(2),
+        |it| it.live.mode = Mode::Observe,
+        |it| it.live.seen.hold = true,
+        |it| it.live.seen.agentless = true,
+        |it| it.live.seen.ready.as_mut().unwrap().heartbeat = Some(2),
+        |it| it.live.seen.ready = Some(ready(ReadyStatus::Unknown)),
     ];
-    for end in endings {
-        let mut marks = with_decision();
-        end(&mut marks);
-        marks.pods_only(at(1), &decision(), true);
-        assert!(!marks.outage(&node()).is_some_and(Outage::is_pods_only));
-    }
-}
-
-#[test]
-fn a_late_decision_does_not_limit_a_marked_node_to_its_replicas() {
-    let mut marks = seeing(&marked());
-    marks.pods_only(at(1), &decision(), false);
-    assert!(only_pass(&mut marks, now(1)).is_own_mark());
-}
-
-/// The connection cleaner ends the connections to marked replicas.
-#[test]
-fn a_replica_that_is_ready_again_no_longer_counts_as_marked() {
-    let mut marks = with_decision();
-    let pass = only_pass(&mut marks, now(0));
-    marks.pod_marked(&pass, Some(MarkedPod::default()));
-    marks.ended(at(0), &pass, PassEnd::Done(1));
-    for (is_ready, left) in [(false, 1), (true, 0)] {
-        marks.forget_marks(at(0), &pass, |_| is_ready);
-        assert_eq!(marks.marked_replicas(&node()).len(), left);
-    }
-}
-
-#[test]
-fn a_reverted_replica_waits_22_s_unless_the_judge_had_seen_its_host_return() {
-    for (order, waits) in [(PodOrder::Wait, true), (PodOrder::Leave, false)] {
-        let mut marks = with_decision();
-        let pass = only_pass(&mut marks, now(0));
-        marks.pod_marked(&pass, Some(MarkedPod::default()));
-        marks.ended(at(0), &pass, PassEnd::Done(1));
-        marks.set_order(at(1), &node(), order);
-        marks.set_order(at(2), &node(), PodOrder::Mark);
-        marks.pods_only(at(2), &decision(), false);
-        let pass = only_pass(&mut marks, now(2));
-        assert_eq!(marks.forget_marks(at(2), &pass, |_| true), waits);
-        marks.set_open_cases(at(23), BTreeSet::new());
-        assert_eq!(marks.may_mark(now(23), &pass), !waits);
-        assert!(marks.may_mark(now(24), &pass));
-    }
-}
-
-/// Runs the one pass that is due, which lists this many Ready pods. Returns whether it marks them.
-#[track_caller]
-fn marks_pods(marks: &mut PodMarks, second: u64, ready: usize) -> bool {
-    let pass = only_pass(marks, now(second));
-    marks.found_ready_pods(at(second), &pass, ready);
-    let is_done = ready == 0 || marks.may_mark(now(second), &pass);
-    let end = if is_done {
-        PassEnd::Done(ready)
-    } else {
-        PassEnd::Blocked
-    };
-    marks.ended(at(second), &pass, end);
-    is_done && ready > 0
-}
-
-#[test]
-fn a_pod_that_is_ready_again_is_marked_once_its_kubelet_has_had_22_s_to_revert_the_node() {
-    let mut marks = seeing(&marked());
-    assert!(marks_pods(&mut marks, 0, 3));
-    assert_eq!(marks.due(now(1), true, 0), (vec![], Some(at(10))));
-    assert!(!marks_pods(&mut marks, 10, 0));
-    assert!(!marks_pods(&mut marks, 3_600, 1));
-    assert_eq!(marks.pending(), [node()]);
-    // Another update of the Node does not end that wait.
-    marks.node_updated(at(3_601), &marked());
-    assert_eq!(marks.due(now(3_621), true, 0), (vec![], Some(at(3_622))));
-    assert!(!marks_pods(&mut marks, 3_622, 2), "its kubelet still ran");
-    assert!(marks_pods(&mut marks, 3_644, 2));
-    assert_eq!(marks.pending(), []);
-}
-
-#[test]
-fn a_pod_that_cannot_be_marked_does_not_let_the_others_be_marked_again_at_once() {
-    let mut marks = seeing(&marked());
-    let pass = only_pass(&mut marks, now(0));
-    marks.found_ready_pods(at(0), &pass, 2);
-    marks.pod_marked(&pass, None);
-    marks.ended(at(0), &pass, PassEnd::Failed(None));
-    assert!(!marks_pods(&mut marks, 5, 2));
-}
-
-#[test]
-fn the_pods_of_a_host_that_is_back_are_only_listed_until_it_fails_again() {
-    let mut marks = seeing(&marked());
-    marks.set_order(at(0), &node(), PodOrder::Leave);
-    for second in [10, 20, 30, 40] {
-        assert!(!marks_pods(&mut marks, second, 1));
-        assert_eq!(marks.pending(), []);
-    }
-    marks.set_order(at(41), &node(), PodOrder::Mark);
-    assert!(marks_pods(&mut marks, 41, 1));
-}
-
-/// Only such a pass has the endpoints marked, which the last leader may have left.
-#[test]
-fn an_order_that_comes_during_or_after_a_recheck_gets_a_pass_that_counts() {
-    let mut marks = PodMarks::new(1);
-    marks.node_updated(at(0), &marked());
-    let pass = only_pass(&mut marks, now(10));
-    assert!(marks.is_recheck(&pass));
-    marks.ended(at(10), &pass, PassEnd::Done(0));
-    marks.set_order(at(11), &node(), PodOrder::Mark);
-    let pass = only_pass(&mut marks, now(11));
-    assert!(!marks.is_recheck(&pass));
-    marks.ended(at(11), &pass, PassEnd::Done(0));
-
-    marks.set_order(at(12), &node(), PodOrder::Leave);
-    let pass = only_pass(&mut marks, now(21));
-    assert!(marks.is_recheck(&pass));
-    marks.set_order(at(21), &node(), PodOrder::Mark);
-    assert!(!marks.is_recheck(&pass));
-}
-
-#[test]
-fn only_swimlets_own_marks_are_listed_again_and_at_most_two_a_second() {
-    let mut marks = seeing(&marked_by_another());
-    assert!(marks_pods(&mut marks, 0, 1));
-    marks.set_order(at(59), &node(), PodOrder::Leave);
-    marks.set_order(at(60), &node(), PodOrder::Mark);
-    assert_eq!(marks.due(now(60), true, 0), (vec![], None));
-
-    let mut marks = with_marked_nodes(NODES_AT_ONCE);
-    for pass in passes(&mut marks, now(0)) {
-        marks.ended(at(0), &pass, PassEnd::Done(1));
-    }
-    let mut listed = BTreeSet::new();
-    for second in (60..).take(NODES_AT_ONCE) {
-        let pass = only_pass(&mut marks, now(second));
-        marks.ended(at(second), &pass, PassEnd::Done(0));
-        let (passes, next) = marks.due(now(second), true, 0);
-        assert!(passes.is_empty() && next >= Some(at(second) + RECHECK_SPACING));
-        assert!(listed.insert(pass.node));
-    }
-}
-
-#[test]
-fn blocked_nodes_are_listed_slowly_and_marked_once_that_is_allowed() {
-    let mut marks = with_marked_nodes(10 * NODES_AT_ONCE);
-    for _ in 0..10 {
-        for pass in passes(&mut marks, paused(0)) {
-            marks.ended(at(0), &pass, PassEnd::Blocked);
+    for (index, change) in changes.into_iter().enumerate() {
+        for order in [PodOrder::MarkReplicas, PodOrder::MarkAll] {
+            let mut cluster = Cluster::with_a_pod();
+            change(cluster.run(STEP));
+            cluster.run(secs(4)).order(order).run(secs(20));
+            assert_eq!(cluster.ready(), 1, "change {index}");
+            assert!(!cluster.reports().contains(&PodReport::AllMarked));
         }
     }
-    assert_eq!(marks.due(paused(1), true, 0), (vec![], Some(at(8))));
-    assert_eq!(passes(&mut marks, now(1)).len(), NODES_AT_ONCE);
 }
 
 #[test]
-fn a_failure_delays_its_node_and_a_retry_after_delays_all() {
-    let mut marks = with_marked_nodes(2);
-    let running = passes(&mut marks, now(0));
-    let delay = marks
-        .ended(at(0), &running[0], PassEnd::Failed(None))
-        .unwrap();
-    assert_eq!(marks.due(now(0), true, 0), (vec![], Some(at(0) + delay)));
-    let throttled = PassEnd::Failed(Some(Duration::from_secs(3_600)));
-    marks.ended(at(0), &running[1], throttled);
-    assert_eq!(marks.due(now(119), true, 0), (vec![], Some(at(120))));
-    assert_eq!(only_pass(&mut marks, now(120)), running[0]);
+fn a_long_pass_checks_the_node_again_every_2_s() {
+    let mut cluster = Cluster::new(1, &[("web", 80)]);
+    cluster
+        .admission
+        .insert("web", (Duration::from_millis(700), None));
+    cluster.order(PodOrder::MarkAll).run(STEP).live.lease = lease(2);
+    assert_eq!(cluster.run(secs(60)).ready(), 80 - 3 * crate::PODS_AT_ONCE);
 }
 
 #[test]
-fn a_live_read_must_show_the_same_unknown_without_a_hold() {
-    let pass = only_pass(&mut seeing(&marked()), now(0));
-    assert_eq!(pass.check(&marked(), Mode::Enforce), Check::Passed);
-    assert_eq!(pass.check(&marked(), Mode::Observe), Check::Failed);
-    let changes: [fn(&mut NodeSeen); 4] = [
-        |live| live.hold = true,
-        |live| live.node.uid = "new".into(),
-        |live| live.ready = fresh().ready,
-        |live| live.ready.as_mut().unwrap().transition = Some(2),
+fn the_pods_of_an_unknown_node_need_neither_a_running_judge_nor_a_fast_read() {
+    let mut cluster = Cluster::with_a_pod();
+    (cluster.judge_runs, cluster.check_takes) = (false, Duration::from_millis(2_900));
+    assert_eq!(
+        cluster.order(PodOrder::MarkRemaining).run(secs(3)).ready(),
+        0
+    );
+}
+
+#[test]
+fn pods_that_may_not_be_written_are_pending_until_they_may() {
+    let mut cluster = Cluster::with_a_pod();
+    cluster.may_write = false;
+    cluster.order(PodOrder::MarkRemaining).run(secs(25));
+    assert_eq!(
+        (cluster.controller.pending(), cluster.lists()),
+        (vec![node(0)], 3)
+    );
+    cluster.may_write = true;
+    assert_eq!(cluster.run(Duration::ZERO).ready(), 0);
+    assert_eq!(cluster.controller.pending(), []);
+}
+
+#[test]
+fn a_pod_that_is_ready_again_is_reported_and_marked_only_on_a_new_order() {
+    for order in [PodOrder::MarkReplicas, PodOrder::MarkRemaining] {
+        let mut cluster = Cluster::with_a_pod();
+        cluster.order(order).run(secs(1)).set_all(Readiness::Ready);
+        assert_eq!(cluster.run(secs(60)).ready(), 1);
+        assert_eq!(cluster.reports(), [PodReport::Reverted]);
+        assert_eq!(cluster.order(order).run(Duration::ZERO).ready(), 0);
+    }
+}
+
+#[test]
+fn a_mark_that_is_in_flight_when_the_host_returns_is_restored() {
+    let mut cluster = Cluster::with_a_pod();
+    cluster.admission.insert("web", (secs(2), None));
+    cluster
+        .order(PodOrder::MarkReplicas)
+        .run(STEP)
+        .admission
+        .clear();
+    cluster.order(PodOrder::Restore).run(secs(2));
+    assert_eq!((cluster.ready(), cluster.version), (1, 3));
+}
+
+#[test]
+fn a_new_leader_restores_and_then_marks_a_pod_whose_containers_are_not_ready() {
+    let mut cluster = Cluster::with_a_pod();
+    cluster
+        .set_all(MARKED)
+        .order(PodOrder::Restore)
+        .run(secs(5));
+    assert_eq!(
+        (cluster.ready(), cluster.reports()),
+        (1, vec![PodReport::Restored])
+    );
+    cluster.set_all(Readiness::Outdated).log.clear();
+    cluster.run(secs(1));
+    assert_eq!(
+        cluster.count(|it| matches!(
+            it,
+            Action::Patch {
+                change: Change::Mark(_),
+                ..
+            }
+        )),
+        1
+    );
+}
+
+#[test]
+fn a_live_read_can_forbid_a_restore() {
+    let changes: [fn(&mut LiveNode); 4] = [
+        |live| live.boot_id = "second".to_owned(),
+        |live| live.is_fenced = true,
+        |live| live.seen.hold = true,
+        |live| live.seen.ready = Some(ready(ReadyStatus::False)),
     ];
-    for change in changes {
-        let mut live = marked();
-        change(&mut live);
-        assert_eq!(pass.check(&live, Mode::Enforce), Check::Failed);
+    for (index, change) in changes.into_iter().enumerate() {
+        let mut cluster = Cluster::with_a_pod();
+        change(&mut cluster.order(PodOrder::MarkReplicas).run(STEP).live);
+        assert_eq!(
+            cluster.order(PodOrder::Restore).run(secs(30)).ready(),
+            0,
+            "change {index}"
+        );
     }
 }
 
 #[test]
-fn no_replica_is_marked_once_a_live_read_shows_a_status_report() {
-    let (pass, mut live) = (only_pass(&mut with_decision(), now(0)), fresh());
-    assert_eq!(pass.check(&live, Mode::Enforce), Check::Passed);
-    live.ready.as_mut().unwrap().heartbeat = Some(2);
-    assert_eq!(pass.check(&live, Mode::Enforce), Check::Failed);
+fn only_the_second_step_waits_for_a_webhook() {
+    let mut cluster = Cluster::with_a_pod();
+    cluster.admission.insert("web", (secs(30), None));
+    assert_eq!(
+        cluster.order(PodOrder::MarkReplicas).run(secs(60)).ready(),
+        1
+    );
+    assert_eq!(cluster.count(|it| matches!(it, Action::Refused(..))), 1);
+    cluster.order(PodOrder::Wait).run(secs(3));
+    cluster.order(PodOrder::MarkAll).run(secs(3));
+    assert_eq!(cluster.reports()[0], PodReport::Stuck { age: secs(3) });
+    assert_eq!(cluster.controller.refusals().count(), 1);
+    assert_eq!(
+        cluster.order(PodOrder::MarkRemaining).run(secs(27)).ready(),
+        0
+    );
+    assert_eq!(cluster.controller.refusals().count(), 0);
 }
 
 #[test]
-fn only_an_unknown_that_no_kubelet_has_reverted_allows_a_slow_read() {
-    for (mut marks, is_allowed) in [(seeing(&marked()), true), (with_decision(), false)] {
-        let pass = only_pass(&mut marks, now(0));
-        assert!(!marks.allows_slow_read(now(14), &pass));
-        assert_eq!(marks.allows_slow_read(now(15), &pass), is_allowed);
+fn a_slow_patch_is_cancelled_when_its_host_returns_or_writes_are_paused() {
+    let ends: [fn(&mut Cluster); 2] =
+        [|it| _ = it.order(PodOrder::Wait), |it| it.may_write = false];
+    for end in ends {
+        let mut cluster = Cluster::with_a_pod();
+        cluster.admission.insert("web", (secs(30), None));
+        end(cluster.order(PodOrder::MarkAll).run(secs(10)));
+        assert_eq!(cluster.run(secs(60)).ready(), 1);
     }
+}
+
+#[test]
+fn hanging_patches_keep_to_their_budget_and_delay_the_other_pods_by_one_timeout() {
+    for order in [PodOrder::MarkReplicas, PodOrder::MarkAll] {
+        let mut cluster = Cluster::new(40, &[("slow", 10), ("web", 10)]);
+        cluster.admission.insert("slow", (secs(5), None));
+        assert_eq!(cluster.order(order).run(secs(3)).ready(), 0);
+        assert!(cluster.run(secs(10)).waiting.len() <= SLOW_PATCHES_AT_ONCE);
+        let left = if order == PodOrder::MarkAll { 0 } else { 400 };
+        // The budget allows that in 250 s.
+        assert_eq!(cluster.run(secs(400)).ready_in("slow"), left);
+    }
+}
+
+#[test]
+fn the_pods_of_a_namespace_whose_patches_hang_go_last() {
+    let mut cluster = Cluster::new(1, &[("blocked", 10), ("db", 1)]);
+    cluster.admission.insert("blocked", (secs(30), None));
+    cluster.order(PodOrder::MarkReplicas).run(secs(3));
+    assert_eq!(cluster.order(PodOrder::MarkAll).run(STEP).ready_in("db"), 0);
+}
+
+#[test]
+fn a_refused_pod_is_named_and_tried_again_while_the_others_leave() {
+    let mut cluster = Cluster::new(1, &[("denied", 1), ("web", 20)]);
+    let fault = Fault::Forbidden {
+        message: "no".to_owned(),
+    };
+    cluster
+        .admission
+        .insert("denied", (Duration::ZERO, Some(fault.clone())));
+    assert_eq!(
+        cluster.order(PodOrder::MarkAll).run(Duration::ZERO).ready(),
+        0
+    );
+    let (_, refusal) = cluster.controller.refusals().next().unwrap();
+    assert_eq!(
+        (refusal.pod.to_string(), &refusal.fault),
+        ("denied/0-000".to_owned(), &fault)
+    );
+    assert!(cluster.run(secs(600)).lists() < 40);
+    assert_eq!(
+        cluster.reports(),
+        [PodReport::Stuck {
+            age: Duration::ZERO
+        }]
+    );
+    cluster.admission.clear();
+    assert_eq!(
+        cluster.run(secs(45)).reports().last(),
+        Some(&PodReport::AllMarked)
+    );
+}
+
+#[test]
+fn the_node_waits_for_a_patch_of_the_first_step_that_fails_during_the_second() {
+    let mut cluster = Cluster::new(1, &[("db", 1), ("web", 1)]);
+    cluster
+        .admission
+        .insert("web", (secs(1), Some(Fault::Expired)));
+    cluster.admission.insert("db", (secs(2), None));
+    cluster.order(PodOrder::MarkReplicas).run(STEP);
+    cluster.order(PodOrder::MarkAll).run(secs(10));
+    assert!(!cluster.reports().contains(&PodReport::AllMarked));
+}
+
+#[test]
+fn only_a_repeated_conflict_makes_the_second_step_stuck() {
+    let mut cluster = Cluster::with_a_pod();
+    cluster
+        .admission
+        .insert("web", (Duration::ZERO, Some(Fault::Conflict)));
+    assert_eq!(cluster.order(PodOrder::MarkAll).run(STEP).reports(), []);
+    assert!(matches!(
+        cluster.run(secs(1)).reports()[..],
+        [PodReport::Stuck { .. }]
+    ));
+}
+
+#[test]
+fn a_refused_restore_does_not_slow_the_watch_of_the_restored_pods() {
+    let mut cluster = Cluster::new(1, &[("denied", 1), ("web", 1)]);
+    cluster
+        .admission
+        .insert("denied", (Duration::ZERO, Some(Fault::Expired)));
+    cluster
+        .set_all(MARKED)
+        .order(PodOrder::Restore)
+        .run(secs(14));
+    assert_eq!(cluster.set_all(Readiness::Outdated).run(secs(1)).ready(), 0);
+}
+
+#[test]
+fn a_retry_after_stops_all_calls() {
+    let mut cluster = Cluster::new(20, &[("web", 20)]);
+    let (code, message, after) = (429, String::new(), Some(secs(5)));
+    cluster.admission.insert(
+        "web",
+        (
+            STEP,
+            Some(Fault::Busy {
+                code,
+                message,
+                after,
+            }),
+        ),
+    );
+    cluster.order(PodOrder::MarkAll).run(STEP).log.clear();
+    cluster.admission.clear();
+    assert_eq!(cluster.run(secs(4)).log.len(), 0);
+    assert_eq!(cluster.run(secs(2)).ready(), 0);
+}
+
+#[test]
+fn a_first_step_goes_before_the_second_steps_of_other_nodes() {
+    let mut cluster = Cluster::new(100, &[("web", 8)]);
+    cluster.admission.insert("web", (STEP, None));
+    cluster.order(PodOrder::MarkAll).run(STEP);
+    (cluster.controller).set_order(cluster.now, &node(99), PodOrder::MarkReplicas, basis());
+    cluster.run(secs(1));
+    assert!(cluster.pods[&node(99)].values().all(|it| *it == MARKED) && cluster.ready() > 400);
+}
+
+#[test]
+fn the_pods_of_many_marked_nodes_are_listed_twice_a_second() {
+    let mut cluster = Cluster::new(100, &[("web", 1)]);
+    cluster
+        .order(PodOrder::MarkRemaining)
+        .run(secs(100))
+        .log
+        .clear();
+    assert!((190..=210).contains(&cluster.run(secs(100)).lists()));
 }

@@ -67,6 +67,7 @@ impl KubeletSim {
                 ours: false,
             }),
             hold: false,
+            cordoned: false,
             deleting: false,
             lifecycle: Vec::new(),
             agentless: false,

@@ -23,8 +23,8 @@ use crate::connection::kubeconfig;
 use crate::connection::login::{Audience, Login, PluginError};
 pub(crate) use swimlet_client::RETRY_AFTER_MAX;
 use swimlet_client::{
-    ENDPOINT_REQUESTS_AT_ONCE, NODES_AT_ONCE, PODS_AT_ONCE, READS_AT_ONCE, REQUESTS_AT_ONCE,
-    WRITES_AT_ONCE,
+    ENDPOINT_REQUESTS_AT_ONCE, NAMESPACES_AT_ONCE, NODES_AT_ONCE, POD_PATCHES_AT_ONCE,
+    READS_AT_ONCE, REQUESTS_AT_ONCE, WRITES_AT_ONCE,
 };
 
 /// The maximum number of concurrent requests from all tasks: the sum of their limits, plus one each
@@ -35,7 +35,7 @@ use swimlet_client::{
 /// has 16. The election has [a client of its own](Clients::election).
 pub(crate) const IN_FLIGHT_MAX: usize = WRITES_AT_ONCE
     + READS_AT_ONCE
-    + NODES_AT_ONCE * PODS_AT_ONCE
+    + NODES_AT_ONCE * NAMESPACES_AT_ONCE
     + ENDPOINT_REQUESTS_AT_ONCE
     + REQUESTS_AT_ONCE
     + 4;
@@ -73,10 +73,10 @@ impl Source {
     }
 }
 
-/// The clients for one cluster: three for its API server, and optionally one per controller manager.
+/// The clients for one cluster: four for its API server, and optionally one per controller manager.
 ///
 /// The election has its own connections and request limit, so a backlog of patches never delays a
-/// renewal. So do heartbeat requests, which an admission webhook may stall.
+/// renewal. So do heartbeat requests and the patches of pods, which an admission webhook may stall.
 #[derive(Clone)]
 pub struct Clients {
     /// The client for all requests except leader election.
@@ -89,6 +89,8 @@ pub struct Clients {
     pub stats: Arc<ClientStats>,
     /// The client for heartbeat requests, the agent pod watch and policies' status.
     pub(crate) heartbeats: Client,
+    /// The client for the patches of pods. One that hangs is no sign of a lost API server.
+    pub(crate) pods: Client,
     pub(crate) generation: Generation,
     login: Login,
 }
@@ -178,6 +180,7 @@ impl Clients {
             main: client(IN_FLIGHT_MAX, true)?,
             election: client(ELECTION_IN_FLIGHT_MAX, true)?,
             heartbeats: client(HEARTBEATS_IN_FLIGHT_MAX, false)?,
+            pods: client(POD_PATCHES_AT_ONCE, false)?,
             controllers: Vec::new(),
             stats,
             generation,

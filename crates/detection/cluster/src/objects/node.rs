@@ -60,7 +60,7 @@ pub(crate) struct SpecView {
     #[serde(default)]
     taints: Vec<TaintView>,
     #[serde(default)]
-    pub(crate) unschedulable: bool,
+    unschedulable: bool,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -166,6 +166,7 @@ impl NodeView {
             kubelet_port: self.status.daemon_endpoints.kubelet_endpoint.port,
             ready: self.ready().map(ConditionView::ready),
             hold: self.is_held(),
+            cordoned: self.spec.unschedulable,
             deleting: is_being_removed(&self.metadata, self.taint_keys()),
             lifecycle: self.lifecycle(),
             agentless: self.is_agentless(),

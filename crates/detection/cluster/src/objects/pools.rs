@@ -44,6 +44,8 @@ pub(crate) struct PolicyDefaults {
 pub(crate) struct Pools {
     /// Without status and fencing, so that a change to those does not resolve all Nodes again.
     policies: Vec<NodeLivenessPolicy>,
+    /// The names of those that enforce fencing.
+    fencing: BTreeSet<String>,
     defaults: Defaults,
     default_delay: Duration,
 }
@@ -64,9 +66,16 @@ impl Pools {
                 Profile::Cautious => crd::Profile::Cautious,
             },
         };
-        let policies = policies.iter().map(settings).collect();
+        let fences = |policy: &&NodeLivenessPolicy| {
+            (policy.spec.fencing.as_ref()).is_some_and(|it| it.mode == crd::Mode::Enforce)
+        };
         Self {
-            policies,
+            policies: policies.iter().map(settings).collect(),
+            fencing: policies
+                .iter()
+                .filter(fences)
+                .map(ResourceExt::name_any)
+                .collect(),
             defaults,
             default_delay: fallback.node_mark_delay,
         }
@@ -87,6 +96,9 @@ impl Pools {
             profile(resolved.profile(self.defaults)),
         );
         settings.node_mark_delay = resolved.node_mark_delay(self.default_delay);
+        // A node with several policies is never fenced.
+        settings.is_fenced =
+            matches!(resolved.policies(), [only] if self.fencing.contains(&only.name_any()));
         for policy in resolved.policies() {
             if let Some(max_marked) = policy.spec.max_marked {
                 let (name, mode) = (policy.name_any(), mode(policy.spec.mode));
@@ -248,9 +260,23 @@ mod tests {
         assert_eq!(delays, [0, 40, 40, 60].map(Duration::from_secs));
     }
 
+    #[test]
+    fn a_node_is_fenced_only_if_its_one_policy_enforces_fencing() {
+        let fencing = |mode| json!({ "mode": "Enforce", "fencing": { "mode": mode } });
+        let policies = [
+            policy("fences", "fences", fencing("Enforce")),
+            policy("observes", "observes", fencing("Observe")),
+            policy("plain", "plain", json!({ "mode": "Enforce" })),
+        ];
+        let pools = Pools::new(&policies, defaults(Profile::Default));
+        let is_fenced = |keys| pools.resolve(&labels(keys)).unwrap().is_fenced;
+        let fenced = ["fences", "observes", "plain", "fences plain"].map(is_fenced);
+        assert_eq!(fenced, [true, false, false, false]);
+    }
+
     /// Otherwise every status write would resolve all Nodes again, under the Node store's lock.
     #[test]
-    fn status_and_fencing_are_no_change_of_settings() {
+    fn status_and_observed_fencing_are_no_change_of_settings() {
         let old = policy("a", "a", json!({ "mode": "Enforce" }));
         let mut new = policy("a", "a", json!({ "mode": "Enforce", "fencing": {} }));
         new.metadata.generation = Some(2);

@@ -17,7 +17,7 @@ pub(crate) struct Context {
     pub(crate) config: KubeClientConfig,
     pub(crate) store: Arc<NodeStore>,
     pub(crate) authority: Authority,
-    /// The number of Nodes that wait for the writer. Events and most pods yield to them.
+    /// The number of Nodes that wait for the writer. Events yield to them.
     pub(crate) backlog: watch::Sender<usize>,
     /// The judge's inputs. The channel closes only when the process is stopping.
     pub(crate) out: mpsc::Sender<Input>,

@@ -6,9 +6,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use swimlet_client::{PodName, Refusal};
 use swimlet_judge::{
-    ApiHealth, HeartbeatRequest, Input, LeaseRead, Mode, NodeRef, Notice, PodOrder, Policy,
-    WatchHealth, WriteOutcome,
+    ApiHealth, HeartbeatRequest, Input, LeaseRead, Mode, NodeRef, Notice, OrderBasis, PodOrder,
+    Policy, WatchHealth, WriteOutcome,
 };
 use swimlet_protocol::{NodeName, lock};
 use tokio::sync::watch;
@@ -27,7 +28,7 @@ use crate::watches::store::NodeStore;
 use crate::writes::events::{EventStats, NoticeRecorder};
 use crate::writes::pods::PodStats;
 use crate::writes::pods::changes::PodsChanged;
-use crate::writes::pods::shared::SharedMarks;
+use crate::writes::pods::shared::SharedController;
 use crate::writes::writer::{Queue, WriterStats};
 use swimlet_judge::Decision;
 
@@ -36,7 +37,7 @@ use swimlet_judge::Decision;
 pub struct KubeClientHandle {
     pub(super) decisions: Arc<Queue>,
     pub(super) store: Arc<NodeStore>,
-    pub(super) pod_marks: Arc<SharedMarks>,
+    pub(super) pods: Arc<SharedController>,
     pub(super) connections: Generation,
     pub(super) lease_reads: LeaseReadQueue,
     pub(super) requests: RequestQueue,
@@ -63,7 +64,7 @@ pub struct KubeClientStats {
     pub watch: Arc<WatchStats>,
     /// The counters of the condition writer.
     pub writer: Arc<WriterStats>,
-    /// The counters of the pod marker.
+    /// The counters of the pod controller.
     pub pods: Arc<PodStats>,
     /// The counters of the Event sender.
     pub events: Arc<EventStats>,
@@ -349,31 +350,44 @@ impl KubeClientHandle {
         })
     }
 
-    /// Passes the judge's order for a node's pods to the pod marker. It takes effect before the next patch.
-    pub fn order_pods(&self, node: &NodeRef, order: PodOrder) {
-        (self.pod_marks).update(|marks, now| marks.set_order(now, node, order));
+    /// Passes the judge's order for a node's pods to the pod controller. It takes effect before the next patch.
+    pub fn order_pods(&self, node: &NodeRef, order: PodOrder, basis: OrderBasis) {
+        self.pods.update(|controller, now| {
+            // The judge may not know of the Node's deletion yet.
+            if self.store.find(&node.name).as_ref() == Some(node) {
+                controller.set_order(now, node, order, basis);
+            }
+        });
     }
 
-    /// Passes the nodes with an open case to the pod marker. It marks and restores replicas only within 3 s
-    /// of the latest call.
+    /// Passes the nodes with an open case to the pod controller. It writes the pods of a Node that is not Unknown
+    /// only within 3 s of the latest call.
     pub fn set_open_cases(&self, nodes: BTreeSet<NodeName>) {
-        (self.pod_marks).update(|marks, now| marks.set_open_cases(now, nodes));
+        (self.pods).update(|controller, now| controller.set_open_cases(now, nodes));
     }
 
-    /// Returns the namespace and name of each replica that this leader has marked on the node. It is empty
-    /// while more are being marked.
+    /// Returns the namespace and name of each replica that the first step has found marked on the node.
     #[must_use]
     pub fn marked_replicas(&self, node: &NodeRef) -> BTreeSet<(String, String)> {
-        let marks = self.pod_marks.lock();
-        let pods = marks.marked_replicas(node).iter();
-        pods.map(|pod| (pod.namespace.clone(), pod.name.clone()))
+        let name = |pod: &PodName| (pod.namespace.clone(), pod.name.clone());
+        self.pods.lock().marked_replicas(node).map(name).collect()
+    }
+
+    /// Returns one pod of each failed node whose mark was refused or hangs, by the node's name. Empty unless this
+    /// aggregator leads.
+    #[must_use]
+    pub fn refused_pods(&self) -> Vec<(NodeName, Refusal)> {
+        let (leads, controller) = (self.leadership().leads(), self.pods.lock());
+        let refusals = controller.refusals().filter(|_| leads);
+        refusals
+            .map(|(node, refusal)| (node.name.clone(), refusal.clone()))
             .collect()
     }
 
     /// Returns the marks and restores of pods since the last call, oldest first.
     #[must_use]
     pub fn take_pod_changes(&self) -> Vec<PodsChanged> {
-        self.pod_marks.changes.take()
+        self.pods.changes.take()
     }
 
     /// Returns the failed Nodes whose pods are still Ready; `None` unless this aggregator leads,
@@ -381,7 +395,7 @@ impl KubeClientHandle {
     #[must_use]
     pub fn pods_pending(&self) -> Option<Vec<NodeRef>> {
         let leads = self.leadership().leads();
-        leads.then(|| self.pod_marks.lock().pending())
+        leads.then(|| self.pods.lock().pending())
     }
 
     /// Returns the failed nodes that this aggregator could not mark, each with its latest fault,
@@ -397,13 +411,13 @@ impl KubeClientHandle {
     /// Returns how many endpoints this aggregator has marked.
     #[must_use]
     pub fn endpoints_marked(&self) -> u64 {
-        self.pod_marks.endpoints.marked.load(Ordering::Relaxed)
+        self.pods.endpoints.marked.load(Ordering::Relaxed)
     }
 
     /// Returns how often a Node did not fit into the endpoint marker's queue.
     #[must_use]
     pub fn endpoint_queue_drops(&self) -> u64 {
-        self.pod_marks.endpoints.overflow.load(Ordering::Relaxed)
+        self.pods.endpoints.overflow.load(Ordering::Relaxed)
     }
 
     /// Records a notice as an Event on its Node, or on the leader Lease if it concerns the whole

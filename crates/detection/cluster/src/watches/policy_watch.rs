@@ -23,9 +23,7 @@ use crate::connection::fault::Fault;
 use crate::objects::pools::{self, PolicyDefaults, PoolSummary, Pools, Summaries};
 use crate::tasks::context::Context;
 use crate::watches::list_watch::{Collection, Event, Failure, ListWatch, Watched};
-use crate::watches::store::NodeStore;
-use crate::writes::pods::shared::SharedMarks;
-use swimlet_client::Outage;
+use crate::watches::store::{NodeStore, UnknownBy};
 
 /// The longest delay between attempts while the CRD or the permission is missing.
 const UNAVAILABLE_RETRY_MAX: Duration = Duration::from_secs(30);
@@ -66,11 +64,7 @@ pub(crate) struct SharedPolicies {
 }
 
 /// Runs the watch.
-pub(crate) async fn run(
-    context: Arc<Context>,
-    shared: Arc<SharedPolicies>,
-    marks: Arc<SharedMarks>,
-) {
+pub(crate) async fn run(context: Arc<Context>, shared: Arc<SharedPolicies>) {
     let defaults = PolicyDefaults {
         profile: context.config.profile,
         node_mark_delay: context.config.node_mark_delay,
@@ -95,7 +89,7 @@ pub(crate) async fn run(
                 _ = recount.tick() => !known.policies.is_empty(),
             };
             if changed {
-                let counted = apply(&context.store, &marks, &known, defaults, &mut applied);
+                let counted = apply(&context.store, &known, defaults, &mut applied);
                 let summaries = counted.iter().map(|(_, summary)| summary.clone());
                 shared.pools.send_replace(Some(summaries.collect()));
                 policies.send_replace(counted);
@@ -187,7 +181,6 @@ impl Known {
 /// its counts.
 fn apply(
     store: &NodeStore,
-    pod_marks: &SharedMarks,
     known: &Known,
     defaults: PolicyDefaults,
     applied: &mut Pools,
@@ -196,8 +189,7 @@ fn apply(
     let nodes = std::iter::once_with(|| store.all()).flatten();
     let nodes = nodes.filter_map(|node| {
         let labels = store.labels(&node)?;
-        let marks = pod_marks.lock();
-        Some((labels, marks.outage(&node).is_some_and(Outage::is_own_mark)))
+        Some((labels, store.unknown(&node) == Some(UnknownBy::Swimlet)))
     });
     let summaries = pools::summarize(&policies, nodes);
     let pools = Pools::new(&policies, defaults);

@@ -15,7 +15,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
 use jiff::Timestamp;
-use swimlet_judge::{NodeRef, NodeSeen, NodeUid, Policy};
+use swimlet_judge::{NodeRef, NodeSeen, NodeUid, Policy, ReadyStatus};
 use swimlet_protocol::{NodeName, lock};
 use tokio::sync::{Notify, watch};
 
@@ -47,6 +47,13 @@ pub(crate) enum Change<'a> {
     },
     /// The Node is no longer in the store. A later change may show that it was deleted.
     Removed(&'a NodeRef, Presence),
+}
+
+/// Who has set a Node to `Ready=Unknown`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum UnknownBy {
+    Swimlet,
+    Another,
 }
 
 type Subscriber = Box<dyn Fn(Change<'_>) + Send>;
@@ -84,6 +91,7 @@ struct Entry {
     uid: NodeUid,
     /// `lastHeartbeatTime` of the Ready condition, in µs by the node's clock.
     heartbeat: Option<i64>,
+    unknown: Option<UnknownBy>,
     boot_id: Box<str>,
     is_cordoned: bool,
     /// Whether its status has a heartbeat request.
@@ -141,8 +149,16 @@ impl NodeStore {
         let entry = entry.or_insert_with(|| Entry::new(uid.clone()));
         let ready = seen.ready.as_ref();
         entry.heartbeat = ready.and_then(|ready| ready.heartbeat);
+        let unknown = ready.filter(|ready| ready.status == ReadyStatus::Unknown);
+        entry.unknown = unknown.map(|ready| {
+            if ready.ours {
+                UnknownBy::Swimlet
+            } else {
+                UnknownBy::Another
+            }
+        });
         entry.boot_id = view.boot_id();
-        entry.is_cordoned = view.spec.unschedulable;
+        entry.is_cordoned = seen.cordoned;
         entry.has_request = view.has_request();
         entry.kubelet_minor = view.kubelet_minor();
         entry.set_hold(seen, view);
@@ -193,6 +209,10 @@ impl NodeStore {
     /// Returns when the kubelet last wrote the Ready condition, in µs by the node's clock.
     pub(crate) fn heartbeat(&self, node: &NodeRef) -> Option<i64> {
         lock(&self.state).get(node)?.heartbeat
+    }
+
+    pub(crate) fn unknown(&self, node: &NodeRef) -> Option<UnknownBy> {
+        lock(&self.state).get(node)?.unknown
     }
 
     pub(crate) fn boot_id(&self, node: &NodeRef) -> Option<String> {
@@ -324,6 +344,11 @@ impl NodeStore {
         self.mode_of(policy.or(state.fallback.as_ref()))
     }
 
+    /// Returns whether neither a hold nor observe mode protects the Node that has this name now.
+    pub(crate) fn allows_writes(&self, name: &NodeName) -> bool {
+        self.hold(name).is_none() && self.mode(name) == Mode::Enforce
+    }
+
     /// Returns a channel that says whether enforce mode has ever applied. It also signals each change
     /// of a Node's mode.
     pub(crate) fn ever_enforced(&self) -> watch::Receiver<bool> {
@@ -367,6 +392,7 @@ impl Entry {
         Self {
             uid,
             heartbeat: None,
+            unknown: None,
             boot_id: Box::default(),
             is_cordoned: false,
             has_request: false,

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use swimlet_client::{PodController, PodsNow};
 use swimlet_protocol::ClusterId;
 
 use super::events::EventSink;
-use super::pods::shared::SharedMarks;
+use super::pods::shared::SharedController;
 use crate::election::authority::Authority;
+use crate::objects::pod_selectors::PodSelectors;
 use crate::watches::store::NodeStore;
-use swimlet_client::{PodMarks, PodsNow};
 
 /// The context of a write attempt, or of a pass over pods or endpoints.
 pub(crate) struct MarkContext {
@@ -16,19 +17,22 @@ pub(crate) struct MarkContext {
     pub(crate) cluster: ClusterId,
     pub(crate) store: Arc<NodeStore>,
     pub(crate) authority: Authority,
-    pub(crate) pod_marks: Arc<SharedMarks>,
+    /// Selects the pods that wait for their Node.
+    pub(crate) selectors: PodSelectors,
+    pub(crate) pods: Arc<SharedController>,
     pub(crate) events: EventSink,
 }
 
 impl MarkContext {
-    /// Queries the pod marker's state machine with the current time and permissions.
-    pub(super) fn query_pod_marks<T>(&self, query: impl FnOnce(&mut PodMarks, PodsNow) -> T) -> T {
-        let mut marks = self.pod_marks.lock();
+    /// Calls the pod controller with the current time and permissions.
+    pub(super) fn query_pods<T>(&self, query: impl FnOnce(&mut PodController, PodsNow) -> T) -> T {
+        let mut controller = self.pods.lock();
+        let may_act = self.authority.may_act();
         let now = PodsNow {
-            moment: self.pod_marks.clock.now(),
-            may_act: self.authority.may_act(),
-            mode_of: &|node| self.store.mode(node),
+            moment: self.pods.clock.now(),
+            leads: self.authority.leads(),
+            may_write: &|node| may_act && self.store.allows_writes(node),
         };
-        query(&mut marks, now)
+        query(&mut controller, now)
     }
 }

@@ -1,11 +1,11 @@
-//! The queue from the pod marker to the endpoint marker.
+//! The queue from the pod controller to the endpoint marker.
 
 use std::sync::atomic::AtomicU64;
 
+use swimlet_judge::NodeRef;
 use tokio::sync::broadcast;
 
 use crate::watches::store::NodeStore;
-use swimlet_client::Outage;
 
 /// The finished pod passes that can wait during one endpoint pass. That is several for each node of
 /// the largest control plane. The controller handles those that overflow.
@@ -15,7 +15,7 @@ const QUEUED_MAX: usize = 64;
 #[derive(Debug)]
 pub(crate) struct EndpointQueue {
     /// It has no receiver while the endpoint marker is off.
-    pub(crate) pod_passes: broadcast::Sender<Outage>,
+    pub(crate) pod_passes: broadcast::Sender<NodeRef>,
     /// Endpoints marked.
     pub(crate) marked: AtomicU64,
     /// Pod passes that did not fit into the queue.
@@ -34,10 +34,10 @@ impl Default for EndpointQueue {
 
 impl EndpointQueue {
     /// Reports that a pass over the Node's pods has ended, and may have marked some.
-    pub(crate) fn after_pod_pass(&self, store: &NodeStore, outage: &Outage) {
-        if store.has_control_plane_label(&outage.node) {
+    pub(crate) fn after_pod_pass(&self, store: &NodeStore, node: &NodeRef) {
+        if store.has_control_plane_label(node) {
             // An error means that the endpoint marker is off.
-            let _ = self.pod_passes.send(outage.clone());
+            let _ = self.pod_passes.send(node.clone());
         }
     }
 }

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swimlet_judge::NodeUid;
+use swimlet_judge::{NodeRef, NodeUid};
 use swimlet_protocol::Backoff;
 use tokio::sync::broadcast;
 use tokio::time::Instant;
@@ -29,7 +29,6 @@ use crate::connection::client::RETRY_AFTER_MAX;
 use crate::connection::fault::Fault;
 use crate::tasks::clock::sleep_until;
 use crate::writes::context::MarkContext;
-use swimlet_client::Outage;
 
 /// How long a running controller has to do the work itself. It needs about 0.1 s.
 const CONTROLLER_GRACE: Duration = Duration::from_millis(500);
@@ -67,7 +66,7 @@ struct EndpointMarker {
 
 /// A failed Node whose endpoints may still be ready.
 struct Job {
-    outage: Outage,
+    node: NodeRef,
     due: Instant,
     expires: Instant,
     backoff: Backoff,
@@ -80,21 +79,19 @@ pub(crate) fn task(context: &Arc<MarkContext>, seed: u64) -> impl Future<Output 
         seed,
         jobs: BTreeMap::new(),
     };
-    marker.run(context.pod_marks.endpoints.pod_passes.subscribe())
+    marker.run(context.pods.endpoints.pod_passes.subscribe())
 }
 
 impl EndpointMarker {
-    async fn run(mut self, mut pod_passes: broadcast::Receiver<Outage>) {
+    async fn run(mut self, mut pod_passes: broadcast::Receiver<NodeRef>) {
         loop {
             let next = self.jobs.values().min_by_key(|job| job.due);
-            let (uid, due) = next
-                .map(|job| (job.outage.node.uid.clone(), job.due))
-                .unzip();
+            let (uid, due) = next.map(|job| (job.node.uid.clone(), job.due)).unzip();
             tokio::select! {
                 received = pod_passes.recv() => match received {
-                    Ok(outage) => self.add(outage),
+                    Ok(node) => self.add(node),
                     Err(broadcast::error::RecvError::Lagged(lost)) => {
-                        let overflow = &self.context.pod_marks.endpoints.overflow;
+                        let overflow = &self.context.pods.endpoints.overflow;
                         overflow.fetch_add(lost, std::sync::atomic::Ordering::Relaxed);
                     }
                     Err(broadcast::error::RecvError::Closed) => return,
@@ -108,21 +105,21 @@ impl EndpointMarker {
         }
     }
 
-    fn add(&mut self, outage: Outage) {
+    fn add(&mut self, node: NodeRef) {
         let now = Instant::now();
         let (first, most) = (Duration::from_millis(100), Duration::from_secs(10));
         let job = Job {
-            outage,
+            node,
             due: now + CONTROLLER_GRACE,
             expires: now + TRIED_FOR,
             backoff: Backoff::new(first, most, self.seed),
         };
-        self.jobs.insert(job.outage.node.uid.clone(), job);
+        self.jobs.insert(job.node.uid.clone(), job);
     }
 
     /// Runs a pass if writes are allowed, and keeps the job unless it is finished or has expired.
     async fn work_on(&mut self, mut job: Job) {
-        let delay = if may_mark(&self.context, &job.outage) {
+        let delay = if may_mark(&self.context, &job.node) {
             self.pass(&mut job).await
         } else {
             Some(BLOCKED_POLL)
@@ -130,7 +127,7 @@ impl EndpointMarker {
         let due = delay.map(|delay| Instant::now() + delay);
         if let Some(due) = due.filter(|due| *due < job.expires) {
             job.due = due;
-            self.jobs.insert(job.outage.node.uid.clone(), job);
+            self.jobs.insert(job.node.uid.clone(), job);
         }
     }
 
@@ -138,9 +135,9 @@ impl EndpointMarker {
     async fn pass(&self, job: &mut Job) -> Option<Duration> {
         let pass = Pass {
             context: &self.context,
-            outage: &job.outage,
+            node: &job.node,
         };
-        let node = &job.outage.node;
+        let node = &job.node;
         match pass.run().await {
             PassResult::Done => None,
             PassResult::Repeat => Some(job.backoff.next(None)),

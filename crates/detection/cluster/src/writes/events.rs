@@ -17,6 +17,7 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::api::events::v1::Event;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use kube::api::{Api, PostParams};
+use swimlet_client::{MarkReason, Refusal};
 use swimlet_judge::NodeRef;
 use swimlet_protocol::RateLimiter;
 use tokio::sync::{mpsc, watch};
@@ -29,8 +30,8 @@ use crate::objects::hold::HOLD_ANNOTATION;
 use crate::tasks::clock::Clock;
 
 /// The capacity of each of the two queues: enough for the pods of a rack (40 Nodes with 100 pods),
-/// or for 80% of the Nodes of the largest cluster.
-const QUEUE_MAX: usize = 4096;
+/// or for the three Events of each Node in a third of the largest cluster.
+const QUEUE_MAX: usize = 5120;
 /// The sustained rate, equal to the in-tree node lifecycle controller's QPS.
 const RATE_PER_SECOND: u32 = 20;
 const BURST: u32 = 100;
@@ -64,7 +65,7 @@ pub struct EventStats {
     pub created: AtomicU64,
     /// Events suppressed as duplicates.
     pub repeated: AtomicU64,
-    /// Events dropped because their queue already held 4,096.
+    /// Events dropped because their queue was full.
     pub overflow: AtomicU64,
     /// Events that the API server did not accept.
     pub failed: AtomicU64,
@@ -221,15 +222,51 @@ impl EventContent {
         }
     }
 
-    /// A pod was marked. The reason and message are those of the in-tree `MarkPodsNotReady`.
-    pub(crate) fn pod_marked() -> Self {
+    /// A Node is no longer Ready. This is the node lifecycle controller's Event, which it records only for its own mark.
+    pub(crate) fn not_ready(node: &str) -> Self {
+        Self {
+            kind: "Normal",
+            reason: "NodeNotReady",
+            action: "SetReadyUnknown",
+            note: format!("Node {node} status is now: NodeNotReady"),
+            dedup_key: String::new(),
+            // Flap damping limits how often a Node is marked.
+            sends_max: u32::MAX,
+        }
+    }
+
+    /// A pod was marked. The reason is that of the in-tree `MarkPodsNotReady`.
+    pub(crate) fn pod_marked(node: &NodeRef, reason: MarkReason) -> Self {
+        let why = match reason {
+            MarkReason::Replica => {
+                "is not responding, and each of its Services has another endpoint"
+            }
+            MarkReason::Annotated => "is not responding, and its annotation lets it leave early",
+            MarkReason::NodeFailed => "is not ready",
+            MarkReason::ContainersNotReady => "is back, but its containers are not ready",
+        };
         Self {
             kind: "Warning",
             reason: "NodeNotReady",
             action: "MarkPodNotReady",
-            note: "Node is not ready".to_owned(),
-            dedup_key: String::new(),
+            note: format!("swimlet marked the pod NotReady, because its node {node} {why}"),
+            dedup_key: why.to_owned(),
             sends_max: 1,
+        }
+    }
+
+    /// A pod of a failed node cannot be marked.
+    pub(crate) fn pod_refused(Refusal { pod, fault }: &Refusal) -> Self {
+        Self {
+            kind: "Warning",
+            reason: "PodMarkRefused",
+            action: "MarkPodNotReady",
+            note: format!(
+                "The pod {pod} is still Ready, because its mark failed: {fault}. Check the admission \
+                 webhooks and policies on pods/status. swimlet keeps trying."
+            ),
+            dedup_key: String::new(),
+            sends_max: 3,
         }
     }
 }

@@ -1,154 +1,228 @@
-//! The pod marker, which takes the pods of a failed Node out of their Services.
+//! Drives the [pod controller](swimlet_client::PodController), which takes the pods of a failed node out of their
+//! Services, and restores them after a brief outage.
 //!
-//! The in-tree node lifecycle controller marks pods when its own pass turns a Node from ready to
-//! not ready (`monitorNodeHealth` compares the condition before and after its own write). After
-//! swimlet has marked a Node, that pass finds nothing to change and marks no pods. This module
-//! therefore does what `MarkPodsNotReady` does: it sets every pod's Ready condition that is not
-//! False to False with a transition time, keeps the reason and message, and records a Warning
-//! `NodeNotReady`. After a brief outage, the leader restores the replicas that it marked itself.
-//! The kubelet restores all others.
+//! A mark has the fields of the node lifecycle controller's `MarkPodsNotReady`. That controller marks pods only when
+//! its own pass turns a Node from ready to not ready. So it marks none under swimlet's Unknown, and none when it turns
+//! `Ready=False` into Unknown. In the external regime it marks them too, and a conflict only causes another pass.
 //!
-//! The controller also marks no pods when it turns `Ready=False` into Unknown. So this module marks
-//! pods under any writer's Unknown, if the judge finds the node unreachable.
-//!
-//! While the mark of a Node is delayed, only its [`replicas`] are marked. The other pods are left for the
-//! pass that follows it.
-//!
-//! A leader that may not write, because of a pause, a hold or observe mode, only lists the pods and
-//! reports the Node as pending. An operator can then finish it through [`manual`].
-//!
-//! In the external regime that controller also marks these pods. This module does not wait for it:
-//! both writes have the same effect, and a conflict only causes another read.
-//!
-//! [`swimlet_client::PodMarks`] schedules what the judge orders. `mark.rs` makes the calls of one pass, and `restore.rs` those of one restore.
+//! A leader that may not write, because of a pause, a hold or observe mode, only lists the pods of an Unknown Node
+//! and reports it as pending. An operator can then finish it through [`manual`].
 
+pub(crate) mod calls;
 pub(crate) mod changes;
 pub(crate) mod manual;
-pub(crate) mod mark;
-pub(crate) mod replicas;
-mod restore;
+pub(crate) mod services;
 pub(crate) mod shared;
 pub(crate) mod waiting;
-mod workloads;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use swimlet_judge::ApiHealth;
-pub use swimlet_judge::{SPARED_FOR, WAITING_POD_DELAY};
-use tokio::sync::watch;
+use k8s_openapi::api::core::v1::ObjectReference;
+use swimlet_client::{
+    CallId, MarkReason, PassEnd, PassOutcome, Pod, PodAction, PodAnswer, PodChange,
+};
+use swimlet_judge::{Input, NodeRef, PodOrder};
 use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
 
-use self::mark::Pass;
+use self::services::Reads;
 use crate::connection::fault::Fault;
-pub use crate::objects::node::WAIT_FOR_NODE_ANNOTATION;
-pub use crate::objects::pod_selectors::{PodSelectors, waits_for_node};
 use crate::tasks::clock::sleep_until;
+use crate::tasks::context::Context;
 use crate::writes::context::MarkContext;
-pub use swimlet_client::NODES_AT_ONCE;
-pub(crate) use swimlet_client::PODS_AT_ONCE;
-use swimlet_client::{Outage, PassEnd};
+use crate::writes::events::EventContent;
 
-/// Counters of the pod marker.
+/// The counters of the pod controller.
 #[derive(Debug, Default)]
 pub struct PodStats {
-    /// Nodes whose pods were all handled.
-    pub nodes: AtomicU64,
-    /// Passes that ended early because the Node recovered or was deleted, or writes were no longer
-    /// allowed.
-    pub overtaken: AtomicU64,
     /// Pods marked.
     pub marked: AtomicU64,
     /// Pods restored.
     pub restored: AtomicU64,
-    /// Pods that needed no change.
-    pub unmarked: AtomicU64,
-    /// Patches refused because the pod had changed.
-    pub conflicts: AtomicU64,
-    /// Node reads that were repeated because the previous one was too old.
-    pub rechecked: AtomicU64,
-    /// Passes over a Node that failed and are repeated.
+    /// Passes that left every pod as it should be.
+    pub done: AtomicU64,
+    /// Passes that a new order, a live read or a pause has ended.
+    pub interrupted: AtomicU64,
+    /// Passes that failed, and are repeated.
     pub failed: AtomicU64,
 }
 
-/// Runs the passes and the restores that are due.
-pub(crate) async fn run(
-    context: Arc<MarkContext>,
-    mut backlog: watch::Receiver<usize>,
-    mut api: watch::Receiver<Option<ApiHealth>>,
+struct Driver {
+    context: Arc<Context>,
+    marking: Arc<MarkContext>,
     stats: Arc<PodStats>,
-) {
-    let mut authority = context.authority.clone();
-    let mut modes = context.store.ever_enforced();
-    let mut passes = JoinSet::new();
+    reads: Arc<Reads>,
+    calls: JoinSet<(CallId, PodAnswer)>,
+    /// What cancels each patch in flight.
+    patches: BTreeMap<CallId, CancellationToken>,
+}
+
+/// Makes the controller's calls, and passes their results back.
+pub(crate) async fn run(context: Arc<Context>, marking: Arc<MarkContext>, stats: Arc<PodStats>) {
+    let (mut authority, mut modes) = (marking.authority.clone(), marking.store.ever_enforced());
+    let mut driver = Driver {
+        context,
+        marking: Arc::clone(&marking),
+        stats,
+        reads: Arc::new(Reads::new(Arc::clone(&marking))),
+        calls: JoinSet::new(),
+        patches: BTreeMap::new(),
+    };
+    let shared = &marking.pods;
     loop {
-        let nodes = *backlog.borrow_and_update();
-        let leads = authority.leads();
-        let health = *api.borrow_and_update();
-        let ((due, wake), restores) = context.query_pod_marks(|marks, now| {
-            if let Some(health) = health {
-                marks.set_api_health(now.moment, health);
-            }
-            let passes = marks.due(now, leads, nodes);
-            (passes, marks.restores_due(now, nodes))
-        });
-        for outage in due {
-            passes.spawn(run_pass(Arc::clone(&context), Arc::clone(&stats), outage));
-        }
-        for restore in restores {
-            passes.spawn(restore::run(
-                Arc::clone(&context),
-                Arc::clone(&stats),
-                restore,
-            ));
+        let (actions, wake) = marking.query_pods(|it, now| (it.poll(now), it.next_wake()));
+        driver.carry_out(actions).await;
+        if driver.calls.is_empty() {
+            driver.reads.forget_old();
         }
         tokio::select! {
-            () = context.pod_marks.changed.notified() => {}
+            () = shared.changed.notified() => {}
             () = authority.changed() => {}
-            Ok(()) = backlog.changed() => {}
-            Ok(()) = api.changed() => {}
             Ok(()) = modes.changed() => {}
-            () = sleep_until(wake.map(|wake| context.pod_marks.clock.instant(wake))) => {}
-            // Passes are never aborted, so an error is a panic. Returning ends the process.
-            Some(joined) = passes.join_next() => if let Err(error) = joined {
-                tracing::error!(%error, "a task that marks or restores a node's pods crashed");
-                return;
+            () = sleep_until(wake.map(|wake| shared.clock.instant(wake))) => {}
+            Some(joined) = driver.calls.join_next() => match joined {
+                Ok((id, answer)) => {
+                    driver.patches.remove(&id);
+                    shared.lock().answer(shared.clock.now(), id, answer);
+                }
+                // Calls are never aborted, so this one panicked. Returning ends the process.
+                Err(error) => return tracing::error!(%error, "a call of the pod controller crashed"),
             },
         }
     }
 }
 
-/// Runs one pass, and reports its end to the machine, the endpoint marker, the counters and the log.
-async fn run_pass(context: Arc<MarkContext>, stats: Arc<PodStats>, outage: Outage) {
-    let is_recheck = || context.pod_marks.lock().is_recheck(&outage);
-    let stats = if is_recheck() { Arc::default() } else { stats };
-    let result = Pass::of_aggregator(&context, &outage, &stats).run().await;
-    let failed = |fault: Fault| PassEnd::Failed(fault.retry_after());
-    let end = result.clone().unwrap_or_else(failed);
-    let retry_in = (context.pod_marks).update(|marks, now| marks.ended(now, &outage, end));
-    let counter = match end {
-        PassEnd::Blocked => return,
-        PassEnd::Done(_) => &stats.nodes,
-        PassEnd::Interrupted => &stats.overtaken,
-        PassEnd::Failed(_) => &stats.failed,
-    };
-    // One pod that cannot be marked must not keep the others in their Services.
-    if end != PassEnd::Interrupted && !is_recheck() {
-        let queue = &context.pod_marks.endpoints;
-        queue.after_pod_pass(&context.store, &outage);
-    }
-    counter.fetch_add(1, Ordering::Relaxed);
-    let node = &outage.node;
-    match (result, retry_in) {
-        (Ok(PassEnd::Done(pods @ 1..)), _) => tracing::info!(%node, pods, "marked pods NotReady"),
-        (Err(Fault::Forbidden { message }), Some(_)) => tracing::error!(
-            %node,
-            "marking pods is forbidden; grant the aggregator get and list on pods and patch on \
-             pods/status: {message}",
-        ),
-        (Err(error), Some(delay)) => {
-            tracing::warn!(%node, %error, retry_s = delay.as_secs(), "cannot mark all pods NotReady; retrying");
+impl Driver {
+    /// Reports go last, because no patch may wait for the judge's queue after its live check.
+    async fn carry_out(&mut self, actions: Vec<PodAction>) {
+        let reports = Vec::from_iter(actions.into_iter().filter_map(|action| self.begin(action)));
+        for report in reports {
+            // The channel closes only at shutdown.
+            let _ = self.context.send(report).await;
         }
-        _ => {}
     }
+
+    /// Begins an action. Returns the input for the judge, if it is one.
+    fn begin(&mut self, action: PodAction) -> Option<Input> {
+        let (marking, reads) = (Arc::clone(&self.marking), Arc::clone(&self.reads));
+        match action {
+            PodAction::List {
+                id,
+                node,
+                not_older_than,
+            } => self.call(id, async move {
+                let list = calls::list(&marking.client, &node, not_older_than, &marking.selectors);
+                PodAnswer::Listed(list.await)
+            }),
+            PodAction::ReadContexts { id, pods } => self.call(id, async move {
+                let (pods, fault) = reads.add_contexts(pods).await;
+                PodAnswer::Contexts(pods, fault)
+            }),
+            PodAction::Check { id, node, also } => self.call(id, async move {
+                PodAnswer::Checked(calls::check(&marking, &node, also).await)
+            }),
+            PodAction::Patch {
+                id,
+                node,
+                pod,
+                change,
+            } => {
+                let cancelled = self
+                    .patches
+                    .entry(id)
+                    .or_default()
+                    .clone()
+                    .cancelled_owned();
+                let (client, stats) = (self.context.clients.pods.clone(), Arc::clone(&self.stats));
+                self.call(id, async move {
+                    let stored = calls::patch(&client, &pod, change, cancelled).await;
+                    PodAnswer::Patched(
+                        stored.inspect(|_| record_patch(&marking, &stats, &node, *pod, change)),
+                    )
+                });
+            }
+            PodAction::Cancel(id) => self.patches.get(&id)?.cancel(),
+            PodAction::Report(node, report) => return Some(Input::Pods { node, report }),
+            PodAction::Refused(node, refusal) => {
+                tracing::warn!(%node, pod = %refusal.pod, error = %refusal.fault, "cannot mark a pod NotReady; retrying");
+                marking
+                    .events
+                    .node(&node, EventContent::pod_refused(&refusal));
+            }
+            PodAction::Ended(end) => self.record_pass(&end),
+        }
+        None
+    }
+
+    fn call(&mut self, id: CallId, call: impl Future<Output = PodAnswer> + Send + 'static) {
+        self.calls.spawn(async move { (id, call.await) });
+    }
+
+    /// Reports the end of a pass to the endpoint marker, the counters and the log.
+    fn record_pass(&self, end: &PassEnd) {
+        let (marking, node, pods) = (&self.marking, &end.node, end.changed);
+        let counter = match &end.outcome {
+            PassOutcome::Done => &self.stats.done,
+            PassOutcome::Failed(_) => &self.stats.failed,
+            _ => &self.stats.interrupted,
+        };
+        counter.fetch_add(1, Ordering::Relaxed);
+        // One pod that cannot be marked must not keep the others in their Services.
+        let has_ended = matches!(end.outcome, PassOutcome::Done | PassOutcome::Failed(_));
+        if end.order.marks() && (pods > 0 || (has_ended && !end.is_repeat)) {
+            marking.pods.endpoints.after_pod_pass(&marking.store, node);
+        }
+        if pods > 0 && end.order == PodOrder::Restore {
+            tracing::info!(%node, pods, "restored pods to Ready after a brief outage");
+            marking.events.node(node, EventContent::restored(pods));
+        } else if pods > 0 {
+            tracing::info!(%node, pods, "marked pods NotReady");
+        }
+        match (&end.outcome, end.order) {
+            (PassOutcome::Failed(Fault::Conflict), _) => {}
+            (PassOutcome::Failed(error @ Fault::Forbidden { .. }), order) => tracing::error!(
+                %node,
+                %error,
+                "cannot {} all pods; check the ClusterRoles swimlet-aggregator and swimlet-restore, and the \
+                 admission policies on pods/status",
+                if order.marks() { "mark" } else { "restore" },
+            ),
+            (PassOutcome::Failed(error), PodOrder::Restore) => {
+                tracing::warn!(%node, %error, "cannot restore all pods; retrying");
+            }
+            (PassOutcome::Failed(error), _) => {
+                tracing::warn!(%node, %error, "cannot mark all pods NotReady; retrying");
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Counts a patch that was stored, and passes it to the record of incidents and to an Event.
+fn record_patch(
+    context: &MarkContext,
+    stats: &PodStats,
+    node: &NodeRef,
+    pod: Pod,
+    change: PodChange,
+) {
+    let PodChange::Mark(reason) = change else {
+        stats.restored.fetch_add(1, Ordering::Relaxed);
+        return context.pods.changes.push(node, true);
+    };
+    stats.marked.fetch_add(1, Ordering::Relaxed);
+    if reason != MarkReason::ContainersNotReady {
+        context.pods.changes.push(node, false);
+    }
+    let reference = ObjectReference {
+        api_version: Some("v1".to_owned()),
+        kind: Some("Pod".to_owned()),
+        name: Some(pod.name.name),
+        namespace: Some(pod.name.namespace),
+        uid: Some(pod.source.uid),
+        ..ObjectReference::default()
+    };
+    (context.events).pod(reference, EventContent::pod_marked(node, reason));
 }

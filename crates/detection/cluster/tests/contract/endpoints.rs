@@ -11,15 +11,15 @@ use swimlet_cluster::Mode;
 use swimlet_fake_api::{Answer, Hold, Verb};
 use swimlet_fixtures::control_plane::make_pod;
 use swimlet_fixtures::kube_client::{Running, decision, until};
-use swimlet_judge::{Decision, NodeSeen, PodOrder, WriteOutcome};
+use swimlet_judge::{Decision, NodeSeen, OrderBasis, PodOrder};
 
 use crate::mode_switch;
 use crate::pending_pods::pause;
 use crate::raw_api::object;
 use crate::server::{Server, TEST_LABEL};
 use crate::support::{
-    annotate, dead_node, first_step, leaves_early, our_requests, reached, read, ready_status,
-    request_to, set_ready, set_unknown, start, value,
+    annotate, dead_node, leaves_early, our_requests, reached, read, ready_status, request_to,
+    set_ready, set_unknown, start, value,
 };
 
 const SLICES: &str = "endpointslices";
@@ -38,6 +38,12 @@ impl Cluster {
         let client = server.client().unwrap();
         for node in ["a", "b", "c"] {
             dead_node(&server, node, &[&format!("web-{node}")]).await;
+            let label = Patch::Merge(json!({"metadata": {"labels": {"app": "web"}}}));
+            let (pods, name) = (
+                Api::<Pod>::default_namespaced(client.clone()),
+                format!("web-{node}"),
+            );
+            (pods.patch(&name, &PatchParams::default(), &label).await).unwrap();
         }
         let label = json!({"metadata": {"labels": {"node-role.kubernetes.io/control-plane": ""}}});
         let (nodes, params) = (Api::<Node>::all(client.clone()), PatchParams::default());
@@ -223,7 +229,7 @@ pub(crate) async fn a_failed_worker_causes_no_slice_request_and_does_not_count_a
     let worker = kube.last_seen("c").await;
     kube.write(&decision(&worker)).await;
     let pods = kube.handle.stats().pods.clone();
-    until("its pods are marked", async || value(&pods.nodes) == 1).await;
+    until("its pods are marked", async || value(&pods.done) > 0).await;
     tokio::time::sleep(QUIET).await;
     assert!(our_requests(&cluster.server, SLICES, "", Verb::List).is_empty());
 
@@ -243,7 +249,7 @@ pub(crate) async fn a_controller_that_is_faster_leaves_nothing_to_write(server: 
     slice["endpoints"][1]["conditions"] = json!({"ready": false, "serving": false});
     cluster.set_endpoints("web", &slice["endpoints"]).await;
     cluster.assert_no_patch_follows(hold).await;
-    assert!(our_requests(&cluster.server, "services", "", Verb::Get).is_empty());
+    assert!(our_requests(&cluster.server, "pods", "", Verb::Get).is_empty());
 }
 
 /// Without its precondition, the patch would hit the live pod that has moved to its index.
@@ -258,7 +264,7 @@ pub(crate) async fn a_slice_that_changes_meanwhile_is_read_again(server: Server)
 
 pub(crate) async fn a_pod_that_is_ready_again_keeps_its_endpoint(server: Server) {
     let cluster = Cluster::of(server).await;
-    let (_kube, _, hold) = cluster.mark_until_request(Verb::Get, "services").await;
+    let (_kube, _, hold) = cluster.mark_until_request(Verb::Get, "pods").await;
     let ready = json!({"status": {"conditions": [{"type": "Ready", "status": "True"}]}});
     let pods = Api::<Pod>::default_namespaced(cluster.client.clone());
     let (params, ready) = (PatchParams::default(), Patch::Strategic(ready));
@@ -268,8 +274,8 @@ pub(crate) async fn a_pod_that_is_ready_again_keeps_its_endpoint(server: Server)
 
 pub(crate) async fn a_new_order_stops_the_marking(server: Server) {
     let cluster = Cluster::of(server).await;
-    let (kube, failed, hold) = cluster.mark_until_request(Verb::Get, "services").await;
-    kube.handle.order_pods(&failed.node, PodOrder::Leave);
+    let (kube, failed, hold) = cluster.mark_until_request(Verb::Get, "pods").await;
+    kube.order_with(&failed.node, PodOrder::Leave, OrderBasis::default());
     cluster.assert_no_patch_follows(hold).await;
 }
 
@@ -284,7 +290,7 @@ pub(crate) async fn a_heartbeat_that_the_watch_has_not_seen_stops_the_marking(se
 
 pub(crate) async fn endpoints_wait_for_the_end_of_a_pause(server: Server) {
     let cluster = Cluster::of(server).await;
-    let (kube, _, hold) = cluster.mark_until_request(Verb::Get, "services").await;
+    let (kube, _, hold) = cluster.mark_until_request(Verb::Get, "pods").await;
     pause(&cluster.client, Some("a drill")).await;
     until("it is paused", async || kube.handle.pause().is_some()).await;
     cluster.assert_no_patch_follows(hold).await;
@@ -312,30 +318,25 @@ pub(crate) async fn a_new_leader_marks_endpoints_only_in_enforce_mode(server: Se
 
     let mut observer = start(&cluster.server, Mode::Observe);
     observer.last_seen("a").await;
-    observer.order("a", PodOrder::Mark);
+    observer.order("a", PodOrder::MarkRemaining);
     let stats = observer.handle.stats().pods.clone();
-    until("it has listed the pods", async || value(&stats.nodes) == 1).await;
+    until("it has listed the pods", async || value(&stats.done) > 0).await;
     tokio::time::sleep(QUIET).await;
     assert!(our_requests(&cluster.server, SLICES, "", Verb::List).is_empty());
     observer.stopped().await.unwrap();
 
     let mut kube = start(&cluster.server, Mode::Enforce);
     kube.last_seen("a").await;
-    kube.order("a", PodOrder::Mark);
+    kube.order("a", PodOrder::MarkRemaining);
     cluster.until_web_has_only_b().await;
 }
 
 pub(crate) async fn endpoints_do_not_wait_for_a_delayed_node_mark(server: Server) {
     let cluster = Cluster::of(server).await;
     leaves_early(&cluster.client, "web-a").await;
-    let (mut kube, seen) = cluster.leader().await;
-    kube.assert_outcome(&first_step(&seen), WriteOutcome::PodsOnly)
-        .await;
-    until("the endpoint is marked", async || {
-        kube.tick();
-        cluster.nodes_in_use("web").await == ["b"]
-    })
-    .await;
+    let (kube, _) = cluster.leader().await;
+    kube.order("a", PodOrder::MarkReplicas);
+    cluster.until_web_has_only_b().await;
     assert_eq!(ready_status(&cluster.client, "Node", "a").await, "True");
 }
 
@@ -373,7 +374,7 @@ pub(crate) async fn a_mode_switch_stops_a_pass_that_has_begun(server: Server) {
     let (mut kube, seen) = mode_switch::leader(server, Mode::Enforce).await;
     kube.last_seen("c").await;
     let poll = mode_switch::prepare(server, "observe").await;
-    let mut hold = server.hold(request_to(Verb::Get, "services"));
+    let mut hold = server.hold(request_to(Verb::Get, "pods"));
     kube.write(&decision(&seen)).await;
     reached(&mut hold).await;
     mode_switch::switch(&kube, poll).await;

@@ -1,22 +1,20 @@
-//! Cases that wait for timers for 15 s or more.
+//! Cases that wait for timers for 10 s or more.
 
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::ServiceAccount;
-use kube::api::{Api, Patch, PatchParams, PostParams};
+use kube::api::{Api, PostParams};
 use kube::config::AuthInfo;
 use serde_json::json;
-use swimlet_cluster::{HOLD_ANNOTATION, Mode};
+use swimlet_cluster::Mode;
 use swimlet_fake_api::{Answer, Matcher, RequestRecord, StatusCode, Verb};
 use swimlet_fixtures::kube_client::{Running, config, decision, until};
-use swimlet_judge::{ApiHealth, Input, PodOrder, Verdict, WatchHealth, WriteOutcome};
+use swimlet_judge::{Input, PodOrder, PodReport, Verdict, WatchHealth, WriteOutcome};
 use temp_dir::TempDir;
-use tokio::time::{Instant, sleep};
 
 use super::server::Server;
 use super::support::{
-    Setup, USER_AGENT, annotate, dead_node, objects, ready_status, request_to, set_unknown,
-    short_lease, start, value,
+    Setup, USER_AGENT, dead_node, ready_status, request_to, set_unknown, short_lease, start, value,
 };
 
 /// The token in the pod's volume has expired, and the kubelet replaces it late.
@@ -107,57 +105,18 @@ pub(crate) async fn a_watch_from_a_future_version_causes_a_relist(server: Server
 }
 
 /// The kubelet reverts the pod's mark, and dies before it reverts the Node's.
-pub(crate) async fn a_pod_that_is_ready_again_under_our_mark_is_marked_after_22_s(server: Server) {
+pub(crate) async fn a_pod_that_is_ready_again_is_reported_and_waits_for_the_next_order(
+    server: Server,
+) {
     let mut setup = Setup::of(server, Mode::Enforce, &["web"]).await;
     setup.kube.write(&decision(&setup.seen)).await;
-    let (client, stats) = (&setup.client, &setup.kube.handle.stats().pods);
-    until("the pod is marked", async || value(&stats.nodes) == 1).await;
-    let reverted_at = Instant::now();
-    let ready = json!({"status": {"conditions": [{"type": "Ready", "status": "True"}]}});
-    let (pods, ready) = (
-        objects(client, "Pod", "pods", true),
-        Patch::Strategic(ready),
-    );
-    let params = PatchParams::default();
-    pods.patch_status("web", &params, &ready).await.unwrap();
-    until("it is marked again", async || value(&stats.marked) == 2).await;
-    assert!(reverted_at.elapsed() >= Duration::from_secs(22));
-    assert_eq!(ready_status(client, "Pod", "web").await, "False");
-}
-
-/// A kubelet that has recovered during the outage needs the time to revert the mark.
-pub(crate) async fn an_api_outage_delays_the_pods_of_an_old_mark(server: Server) {
-    let client = server.client().unwrap();
-    dead_node(&server, "a", &["web"]).await;
-    annotate(&client, "a", json!({HOLD_ANNOTATION: "disk swap"})).await;
-    set_unknown(&client, "a", "NodeUnreachableFromPeers").await;
-    let mut kube = start(&server, Mode::Enforce);
-    kube.last_seen("a").await;
-    kube.order("a", PodOrder::Mark);
-    let handle = &kube.handle;
-    until("the pod is pending", async || {
-        handle.pods_pending().is_some_and(|nodes| nodes.len() == 1)
-    })
-    .await;
-    let our_calls = Matcher::any().user_agent(USER_AGENT);
-    server.answer_all(our_calls, Answer::internal_error());
-    until("the API server fails", async || {
-        handle.readiness().api == ApiHealth::Failing
-    })
-    .await;
-    sleep(Duration::from_secs(10)).await;
-    let outage_ended_at = Instant::now();
-    server.clear_answers();
-    until("the API server works", async || {
-        handle.readiness().api == ApiHealth::Working
-    })
-    .await;
-    annotate(&client, "a", json!({HOLD_ANNOTATION: null})).await;
-    until("the pod is marked", async || {
-        ready_status(&client, "Pod", "web").await == "False"
-    })
-    .await;
-    assert!(outage_ended_at.elapsed() >= Duration::from_secs(15));
+    let stats = setup.kube.handle.stats().pods.clone();
+    until("the pod is marked", async || value(&stats.done) > 0).await;
+    setup.set_condition("web", "Ready", "True").await;
+    assert_eq!(setup.report().await, PodReport::Reverted);
+    assert_eq!(setup.pod_patches(), [200]);
+    setup.carry_out(PodOrder::MarkRemaining).await;
+    assert_eq!(setup.ready("web").await, "False");
 }
 
 /// A proxy may return an HTML page with any status code.
@@ -195,7 +154,7 @@ pub(crate) async fn pods_are_marked_although_each_node_read_is_slow(server: Serv
     server.delay_all(request_to(Verb::Get, "nodes"), Duration::from_millis(2_100));
     let mut running = Running::start(server.config(), config("agg-0", Mode::Enforce));
     running.last_seen("a").await;
-    running.order("a", PodOrder::Mark);
+    running.order("a", PodOrder::MarkRemaining);
     let stats = &running.handle.stats().pods;
     until("the pod is marked", async || value(&stats.marked) == 1).await;
     assert_eq!(ready_status(&client, "Pod", "web").await, "False");

@@ -30,6 +30,7 @@ mod pending_pods;
 mod pods;
 mod policies;
 mod raw_api;
+mod refused_marks;
 mod regime;
 mod replicas;
 mod request_semantics;
@@ -77,8 +78,7 @@ const CASES: &[Case] = cases! {
         pods_are_marked_although_each_node_read_is_slow,
         a_black_holed_connection_ends_leadership_and_makes_the_cache_stale,
         a_watch_from_a_future_version_causes_a_relist,
-        a_pod_that_is_ready_again_under_our_mark_is_marked_after_22_s,
-        an_api_outage_delays_the_pods_of_an_old_mark,
+        a_pod_that_is_ready_again_is_reported_and_waits_for_the_next_order,
         html_responses_end_leadership_and_writes_until_the_server_recovers,
     }
     request_semantics {
@@ -90,6 +90,8 @@ const CASES: &[Case] = cases! {
         a_json_merge_patch_replaces_all_conditions,
         the_status_subresource_and_the_main_resource_are_written_separately,
         both_event_apis_share_storage_and_require_the_objects_namespace,
+        the_last_manager_to_change_a_pods_ready_status_owns_it,
+        a_list_is_paged_and_selects_by_sets_of_labels,
     }
     watch_semantics {
         a_watch_from_a_version_delivers_every_change_in_order,
@@ -190,7 +192,6 @@ const CASES: &[Case] = cases! {
     pods {
         a_new_leader_marks_the_pods_that_its_predecessor_missed,
         marking_stops_when_the_node_recovers,
-        pods_follow_the_order_for_a_node_whose_decision_is_withdrawn_during_the_patch,
         a_pod_that_changes_meanwhile_is_read_again_and_marked,
         the_node_is_read_again_before_a_delayed_pod_patch,
         pods_are_all_marked_through_a_slow_server,
@@ -198,16 +199,29 @@ const CASES: &[Case] = cases! {
         hanging_pod_patches_do_not_block_other_pods,
         pods_are_listed_from_the_api_servers_cache,
         a_hold_stops_the_marking_of_pods,
-        in_the_external_regime_pods_are_marked_at_once,
     }
     replicas {
-        only_pods_whose_workload_keeps_a_ready_pod_on_a_healthy_host_leave_early,
-        one_read_of_a_workload_serves_all_nodes_that_had_failed,
-        a_pod_that_was_marked_since_the_read_does_not_count,
-        pods_wait_if_their_workload_may_not_be_read,
+        only_pods_whose_services_can_spare_them_leave_early,
+        a_pods_own_conditions_keep_it_in_a_service_that_could_spare_it,
+        an_outdated_pod_waits_only_if_its_daemon_set_would_delete_it,
+        a_waiting_pod_leaves_once_another_endpoint_is_ready,
+        an_endpoint_on_a_deleted_node_does_not_count,
+        every_service_and_every_page_of_slices_counts,
+        failed_nodes_share_the_reads_of_their_own_services,
+        no_request_is_made_without_an_order,
+        pods_wait_while_a_read_is_forbidden,
+    }
+    refused_marks {
+        a_refused_mark_is_reported_and_repeated,
+        only_the_second_step_waits_for_a_slow_webhook,
+        an_operator_waits_for_a_slow_webhook,
     }
     restores {
-        an_unchanged_pod_gets_its_former_condition,
+        a_healthy_pod_gets_its_former_condition,
+        a_new_leader_restores_only_our_marks_of_pods_that_may_leave_early,
+        a_mark_whose_response_is_lost_is_counted_and_restored,
+        a_mark_in_flight_when_the_host_returns_is_restored,
+        a_restored_pod_whose_containers_are_not_ready_is_marked_again,
         a_restore_is_repeated_after_a_server_error,
         nothing_is_restored_if_the_node_has_another_boot_id,
         nothing_is_restored_on_a_node_that_is_out_of_service,
@@ -250,7 +264,7 @@ const CASES: &[Case] = cases! {
         the_watch_retries_until_the_api_server_is_up,
     }
     marking {
-        a_decision_marks_the_node_and_then_its_pods,
+        the_second_step_marks_the_pods_and_a_decision_the_node,
         a_status_report_between_read_and_patch_is_not_overwritten,
         a_ready_condition_newer_than_the_evidence_prevents_the_mark,
         a_recreated_or_deleted_node_is_not_marked,

@@ -8,47 +8,40 @@ use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams};
 use serde_json::json;
 use swimlet_cluster::{Clients, KubeClientConfig, Mode, PodSelectors};
 use swimlet_fake_api::Verb;
-use swimlet_fixtures::kube_client::{RELAXED, Running, config, decision, until};
-use swimlet_judge::{Decision, LeaseRead, PodOrder, WaitingPods, WriteOutcome};
+use swimlet_fixtures::kube_client::{RELAXED, Running, basis, config, decision, until};
+use swimlet_judge::{LeaseRead, OrderBasis, PodOrder, PodReport, WaitingPods, WriteOutcome};
 use swimlet_policy::NodeLivenessPolicy;
 
 use crate::leases::lease;
 use crate::server::Server;
 use crate::support::{
-    Setup, dead_node, events, first_step, leaves_early, our_requests, pod_marker_list, reached,
-    ready_status, set_ready, value,
+    Setup, dead_node, first_step, leaves_early, node_pod_list, our_requests, reached, ready_status,
+    set_ready, value,
 };
 
-async fn pods_only(setup: &mut Setup) -> Decision {
+/// Returns the basis of an order for "a", with its Lease as it is now.
+async fn basis_with_lease(setup: &mut Setup) -> OrderBasis {
     let read = lease(&mut setup.kube, &setup.seen.node).await;
     let LeaseRead::Renewed { fingerprint, .. } = read else {
         panic!("the node has a Lease")
     };
-    leaves_early(&setup.client, "web").await;
-    let mut decision = first_step(&setup.seen);
-    decision.evidence.lease = Some(fingerprint);
-    decision
+    OrderBasis {
+        lease: Some(fingerprint),
+        ..basis(&setup.seen)
+    }
 }
 
 pub(crate) async fn pods_are_marked_before_the_node(server: Server) {
     let mut setup = Setup::of(server, Mode::Enforce, &["web"]).await;
-    let early = pods_only(&mut setup).await;
+    leaves_early(&setup.client, "web").await;
+    let (early, basis) = (first_step(&setup.seen), basis_with_lease(&mut setup).await);
     setup
         .kube
         .assert_outcome(&early, WriteOutcome::PodsOnly)
         .await;
-    until("the pod is marked", async || {
-        setup.kube.tick();
-        ready_status(&setup.client, "Pod", "web").await == "False"
-    })
-    .await;
-    until("an Event says why", async || {
-        let events = events(&setup.client).await;
-        events
-            .iter()
-            .any(|event| event["reason"] == "NodeMarkDelayed")
-    })
-    .await;
+    (setup.kube).order_with(&early.node, PodOrder::MarkReplicas, basis);
+    setup.until_ready_is("web", "False").await;
+    setup.event("a", "NodeMarkDelayed").await;
     assert!(our_requests(&setup.server, "nodes", "status", Verb::Patch).is_empty());
     setup.kube.write(&decision(&setup.seen)).await;
     assert_eq!(ready_status(&setup.client, "Node", "a").await, "Unknown");
@@ -108,55 +101,49 @@ pub(crate) async fn the_watch_follows_the_pods_that_delay_their_node(server: Ser
 
 pub(crate) async fn annotated_and_selected_pods_wait_for_the_node(server: Server) {
     let config = config("agg-0", Mode::Enforce);
-    let mut setup = with_shipped_selectors(server, config, &["db", "pg", "web"]).await;
+    let setup = with_shipped_selectors(server, config, &["db", "pg", "web"]).await;
     set_role_and_annotation(&setup, "db", None, Some("true")).await;
     set_role_and_annotation(&setup, "pg", Some("instance"), None).await;
     set_role_and_annotation(&setup, "web", Some("instance"), Some("false")).await;
-    let early = pods_only(&mut setup).await;
-    setup
-        .kube
-        .assert_outcome(&early, WriteOutcome::PodsOnly)
-        .await;
-    until("the pass has ended", async || {
-        setup.kube.tick();
-        value(&setup.kube.handle.stats().pods.nodes) > 0
-    })
-    .await;
-    assert_eq!(ready_status(&setup.client, "Pod", "web").await, "False");
-    assert_eq!(ready_status(&setup.client, "Pod", "db").await, "True");
-    assert_eq!(ready_status(&setup.client, "Pod", "pg").await, "True");
-
-    setup.kube.write(&decision(&setup.seen)).await;
-    until("the pod follows its Node", async || {
-        ready_status(&setup.client, "Pod", "db").await == "False"
-            && ready_status(&setup.client, "Pod", "pg").await == "False"
-    })
-    .await;
+    setup.carry_out(PodOrder::MarkReplicas).await;
+    for (pod, status) in [("web", "False"), ("db", "True"), ("pg", "True")] {
+        assert_eq!(setup.ready(pod).await, status, "{pod}");
+    }
+    setup.carry_out(PodOrder::MarkAll).await;
+    for pod in ["db", "pg"] {
+        assert_eq!(setup.ready(pod).await, "False", "{pod}");
+    }
 }
 
-/// Calls `interrupt` after the writer has accepted the decision, and before the pods are listed.
-async fn assert_marks_no_pod(server: Server, interrupt: impl AsyncFnOnce(&Setup)) {
-    let mut setup = Setup::of(server, Mode::Enforce, &["web"]).await;
-    let decision = pods_only(&mut setup).await;
-    let mut hold = setup.server.hold(pod_marker_list());
-    setup
-        .kube
-        .assert_outcome(&decision, WriteOutcome::PodsOnly)
-        .await;
+/// Calls `interrupt` while the first step lists the pods. Returns the basis of its order.
+async fn assert_marks_no_pod(setup: &mut Setup, interrupt: impl AsyncFnOnce(&Setup)) -> OrderBasis {
+    leaves_early(&setup.client, "web").await;
+    let basis = basis_with_lease(setup).await;
+    let mut hold = setup.server.hold(node_pod_list());
+    (setup.kube).order_with(&setup.seen.node, PodOrder::MarkReplicas, basis.clone());
     reached(&mut hold).await;
-    interrupt(&setup).await;
+    interrupt(setup).await;
     hold.release();
     let stats = setup.kube.handle.stats().pods.clone();
     until("the pass has ended", async || {
-        setup.kube.tick();
-        value(&stats.overtaken) + value(&stats.nodes) + value(&stats.failed) > 0
+        value(&stats.interrupted) + value(&stats.done) > 0
     })
     .await;
-    assert!(our_requests(&setup.server, "pods", "status", Verb::Patch).is_empty());
+    assert_eq!(setup.pod_patches(), [0; 0]);
+    basis
+}
+
+/// Asserts that a kubelet's sign of life stops both steps.
+async fn assert_stops_both_steps(server: Server, sign: impl AsyncFnOnce(&Setup)) {
+    let mut setup = Setup::of(server, Mode::Enforce, &["web"]).await;
+    let basis = assert_marks_no_pod(&mut setup, sign).await;
+    (setup.kube).order_with(&setup.seen.node, PodOrder::MarkAll, basis);
+    assert!(matches!(setup.report().await, PodReport::Stuck { .. }));
+    assert_eq!(setup.pod_patches(), [0; 0]);
 }
 
 pub(crate) async fn a_lease_renewal_stops_the_marking(server: Server) {
-    assert_marks_no_pod(server, async |setup| {
+    assert_stops_both_steps(server, async |setup| {
         let leases = Api::<Lease>::namespaced(setup.client.clone(), "kube-node-lease");
         let renewal = json!({"spec": {"renewTime": "2030-01-01T00:00:00.000000Z"}});
         let (params, patch) = (PatchParams::default(), Patch::Merge(renewal));
@@ -166,7 +153,7 @@ pub(crate) async fn a_lease_renewal_stops_the_marking(server: Server) {
 }
 
 pub(crate) async fn a_status_report_stops_the_marking(server: Server) {
-    assert_marks_no_pod(server, async |setup| {
+    assert_stops_both_steps(server, async |setup| {
         let heartbeat = "2030-01-01T00:00:00Z";
         set_ready(&setup.client, "a", "True", "KubeletReady", heartbeat).await;
     })
@@ -174,10 +161,9 @@ pub(crate) async fn a_status_report_stops_the_marking(server: Server) {
 }
 
 pub(crate) async fn another_order_stops_the_marking(server: Server) {
-    assert_marks_no_pod(server, async |setup| {
-        setup.kube.order("a", PodOrder::Wait);
-    })
-    .await;
+    let mut setup = Setup::of(server, Mode::Enforce, &["web"]).await;
+    let wait = async |setup: &Setup| setup.kube.order("a", PodOrder::Wait);
+    assert_marks_no_pod(&mut setup, wait).await;
 }
 
 pub(crate) async fn pods_are_watched_only_while_some_delay_is_under_40_s(server: Server) {

@@ -9,27 +9,29 @@ use kube::core::{ApiResource, GroupVersionKind};
 use serde_json::{Value, json};
 use swimlet_cluster::{Deadlines, Mode, Timing};
 use swimlet_fake_api::{Matcher, Verb};
-use swimlet_judge::{Input, WriteOutcome};
+use swimlet_judge::{Input, PodOrder, PodReport, WriteOutcome};
 
 use crate::server::Server;
 use crate::support::{
     Setup, USER_AGENT, annotate, assert_read_back, dead_node, decide_and_hold, events, kubelet,
-    our_requests, read, request_to, set_ready, start, start_with, status_patch, value,
+    our_requests, read, request_to, set_ready, start_with, status_patch, value,
 };
 use swimlet_fixtures::kube_client::{RELAXED, condition, config, decision, unreachable, until};
 
 /// `lastHeartbeatTime` is unchanged, the Node and its pods get Events, and nothing else is patched.
-pub(crate) async fn a_decision_marks_the_node_and_then_its_pods(server: Server) {
-    let client = server.client().unwrap();
-    let dead_node = kubelet(&server, "a", &["web", "db"]).await;
+pub(crate) async fn the_second_step_marks_the_pods_and_a_decision_the_node(server: Server) {
     let _alive = kubelet(&server, "b", &["other"]).await;
-    dead_node.kill().await.unwrap();
-    let mut kube = start(&server, Mode::Enforce);
-    let seen = kube.node("a").await;
-    kube.leads().await;
+    let mut setup = Setup::of(server, Mode::Enforce, &["web", "db"]).await;
+    let client = setup.client.clone();
     let before = read(&client, "Node", "a").await;
 
-    kube.write(&decision(&seen)).await;
+    setup.kube.order("a", PodOrder::MarkAll);
+    assert_eq!(setup.report().await, PodReport::AllMarked);
+    for (pod, status) in [("web", "False"), ("db", "False"), ("other", "True")] {
+        assert_eq!(setup.ready(pod).await, status, "{pod}");
+    }
+    assert_eq!(read(&client, "Node", "a").await, before);
+    setup.kube.write(&decision(&setup.seen)).await;
 
     let after = read(&client, "Node", "a").await;
     let ready = condition(&after, "Ready");
@@ -41,38 +43,23 @@ pub(crate) async fn a_decision_marks_the_node_and_then_its_pods(server: Server) 
     );
     let heartbeat = &condition(&before, "Ready")["lastHeartbeatTime"];
     assert_eq!(&ready["lastHeartbeatTime"], heartbeat);
+
+    let marked = setup.event("a", "NodeUnreachableFromPeers").await;
+    assert_eq!(marked["type"], "Warning");
+    // As the node lifecycle controller records it.
+    let not_ready = setup.event("a", "NodeNotReady").await;
+    assert_eq!(not_ready["type"], "Normal");
+    assert_eq!(not_ready["message"], "Node a status is now: NodeNotReady");
     for pod in ["web", "db"] {
-        until("the pod is marked", async || {
-            condition(&read(&client, "Pod", pod).await, "Ready")["status"] == "False"
-        })
-        .await;
+        assert_eq!(
+            setup.event(pod, "NodeNotReady").await["message"],
+            "swimlet marked the pod NotReady, because its node a is not ready"
+        );
     }
-    until("the Events exist", async || {
-        events(&client).await.len() == 3
-    })
-    .await;
-    let on = |kind: &str| {
-        let kind = kind.to_owned();
-        move |event: &&Value| event["involvedObject"]["kind"] == kind.as_str()
-    };
-    let events = events(&client).await;
-    let node: Vec<&Value> = events.iter().filter(on("Node")).collect();
-    assert_eq!(node[0]["reason"], "NodeUnreachableFromPeers");
-    assert_eq!(node[0]["type"], "Warning");
-    assert_eq!(events.iter().filter(on("Pod")).count(), 2);
-    assert_eq!(
-        condition(&read(&client, "Pod", "other").await, "Ready")["status"],
-        "True"
-    );
-    assert_eq!(
-        our_requests(&server, "nodes", "status", Verb::Patch).len(),
-        1
-    );
-    assert_eq!(
-        our_requests(&server, "pods", "status", Verb::Patch).len(),
-        2
-    );
-    kube.stopped().await.unwrap();
+    assert_eq!(events(&client).await.len(), 4);
+    let node_patches = our_requests(&setup.server, "nodes", "status", Verb::Patch);
+    assert_eq!((node_patches.len(), setup.pod_patches().len()), (1, 2));
+    setup.kube.stopped().await.unwrap();
 }
 
 /// Scenario 22.

@@ -11,7 +11,7 @@ use swimlet_judge::{NodeSeen, Policy, Profile, WriteOutcome};
 use crate::raw_api::object;
 use crate::server::Server;
 use crate::support::{
-    dead_node, decide_and_hold, our_requests, pod_marker_list, reached, ready_status, request_to,
+    dead_node, decide_and_hold, node_pod_list, our_requests, reached, ready_status, request_to,
     value,
 };
 
@@ -87,14 +87,14 @@ pub(crate) async fn observe_stops_the_pods_of_a_marked_node(server: Server) {
     dead_node(&server, "a", &["web"]).await;
     let (mut kube, seen) = leader(&server, Mode::Enforce).await;
     let poll = prepare(&server, "observe").await;
-    let mut list = server.hold(pod_marker_list());
+    let mut list = server.hold(node_pod_list());
     kube.write(&decision(&seen)).await;
     reached(&mut list).await;
     switch(&kube, poll).await;
     list.release();
     let pods = &kube.handle.stats().pods;
     until("the pass ends", async || {
-        value(&pods.overtaken) + value(&pods.marked) > 0
+        value(&pods.interrupted) + value(&pods.marked) > 0
     })
     .await;
     assert_eq!(

@@ -1,7 +1,5 @@
 //! Pods under another writer's Unknown, and pods that the aggregator may not mark.
 
-use std::time::Duration;
-
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Client;
 use kube::api::{Api, Patch, PatchParams};
@@ -12,7 +10,7 @@ use swimlet_judge::PodOrder;
 
 use crate::server::Server;
 use crate::support::{
-    annotate, dead_node, objects, our_requests, pod_marker_list, reached, ready_status, set_ready,
+    annotate, dead_node, node_pod_list, objects, our_requests, reached, ready_status, set_ready,
     set_unknown, start, value,
 };
 use swimlet_fixtures::kube_client::{Running, until};
@@ -35,10 +33,10 @@ pub(crate) async fn pods_under_another_writers_unknown_are_marked_only_if_it_is_
     let mut kube = start(&server, Mode::Enforce);
     for node in ["b", "c"] {
         kube.last_seen(node).await;
-        kube.order(node, PodOrder::Mark);
+        kube.order(node, PodOrder::MarkRemaining);
     }
     let stats = &kube.handle.stats().pods;
-    until("two Nodes are finished", async || value(&stats.nodes) >= 2).await;
+    until("two Nodes are finished", async || value(&stats.done) >= 2).await;
     for (pod, status) in [("web-a", "True"), ("web-b", "False"), ("web-c", "False")] {
         assert_eq!(ready_status(&client, "Pod", pod).await, status, "{pod}");
     }
@@ -53,15 +51,15 @@ pub(crate) async fn an_answer_stops_the_marking_under_another_writers_unknown(se
     dead_node(&server, "a", &["web"]).await;
     set_unknown(&client, "a", KUBERNETES_REASON).await;
     let mut kube = start(&server, Mode::Enforce);
-    let mut list = server.hold(pod_marker_list());
+    let mut list = server.hold(node_pod_list());
     kube.last_seen("a").await;
     kube.leads().await;
-    kube.order("a", PodOrder::Mark);
+    kube.order("a", PodOrder::MarkRemaining);
     reached(&mut list).await;
     kube.order("a", PodOrder::Leave);
     list.release();
-    let overtaken = &kube.handle.stats().pods.overtaken;
-    until("the pass is interrupted", async || value(overtaken) > 0).await;
+    let interrupted = &kube.handle.stats().pods.interrupted;
+    until("the pass is interrupted", async || value(interrupted) > 0).await;
     assert!(our_requests(&server, "pods", "status", Verb::Patch).is_empty());
 }
 
@@ -130,7 +128,7 @@ pub(crate) async fn an_operator_marks_nothing_on_an_outdated_read(server: Server
         pods.patch("web", &params, &label).await.unwrap();
         patch.release();
     };
-    let (outcome, ()) = tokio::join!(listed.mark_pods_within(&operator, Duration::MAX), change);
+    let (outcome, ()) = tokio::join!(listed.mark_pods(&operator), change);
     assert_eq!((outcome.marked, outcome.complete), (1, Ok(true)));
     let requests = server.requests().into_iter();
     let patched = requests.filter(|request| patches.matches(request));
@@ -146,13 +144,11 @@ async fn two_nodes_stay_pending(server: &Server, kube: &mut Running, hold: Optio
         annotate(&client, node, json!({HOLD_ANNOTATION: hold})).await;
         set_unknown(&client, node, reason).await;
         kube.last_seen(node).await;
-        kube.order(node, PodOrder::Mark);
+        kube.order(node, PodOrder::MarkRemaining);
     }
     until_pending(kube, &["a", "b"]).await;
-    until("a pass over each has ended", async || {
-        count_pod_lists(server, "a") >= 2 && count_pod_lists(server, "b") >= 2
-    })
-    .await;
+    let interrupted = &kube.handle.stats().pods.interrupted;
+    until("both passes have ended", async || value(interrupted) >= 2).await;
     assert!(our_requests(server, "pods", "status", Verb::Patch).is_empty());
 }
 

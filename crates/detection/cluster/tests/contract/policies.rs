@@ -137,10 +137,10 @@ pub(crate) async fn a_label_that_the_watch_has_not_seen_stops_the_marking_of_pod
     server.delay_all(request_to(Verb::Watch, "nodes"), PATIENCE);
     let (kube, seen) = enforcing_leader(&server).await;
     label(&client, "a", Mode::Observe).await;
-    kube.order("a", swimlet_judge::PodOrder::Mark);
+    kube.order("a", swimlet_judge::PodOrder::MarkRemaining);
     let stats = &kube.handle.stats().pods;
     until("a pass has ended", async || {
-        value(&stats.overtaken) + value(&stats.nodes) > 0
+        value(&stats.interrupted) + value(&stats.done) > 0
     })
     .await;
     assert_eq!(

@@ -113,7 +113,7 @@ pub(crate) async fn the_external_regime_is_detected_from_controller_manager_metr
 }
 
 /// Serves a controller manager's `/metrics` with this liveness source.
-pub(crate) async fn serve_gauge(listener: TcpListener, source: &str) {
+async fn serve_gauge(listener: TcpListener, source: &str) {
     let page = format!(
         "# TYPE node_collector_zone_size gauge\nnode_collector_zone_size{{zone=\"a\"}} 3\n\
          # TYPE node_collector_liveness_source gauge\n\

@@ -1,249 +1,423 @@
-//! Which pods the first step marks, by what the API server says about their workloads.
+//! Which pods the first step marks, by what the API server says about their Services. No controller runs.
 
-use k8s_openapi::api::core::v1::Pod;
-use kube::api::{Api, DynamicObject, ListParams, Patch, PatchParams, PostParams};
-use kube::core::{ApiResource, GroupVersionKind};
+use std::time::Duration;
+
+use k8s_openapi::api::apps::v1::DaemonSet;
+use k8s_openapi::api::core::v1::{Node, Pod, Service};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
 use swimlet_cluster::Mode;
-use swimlet_fake_api::{Answer, Verb};
-use swimlet_fixtures::kube_client::until;
-use swimlet_judge::WriteOutcome;
+use swimlet_fake_api::{Answer, RequestRecord, Verb};
+use swimlet_fixtures::kube_client::{condition, until};
+use swimlet_judge::{Input, PodOrder};
 
+use crate::raw_api::object;
 use crate::server::{Server, TEST_LABEL};
-use crate::support::{Setup, dead_node, first_step, our_requests, ready_status, request_to, value};
+use crate::support::{
+    Setup, USER_AGENT, dead_node, node_pod_list, our_requests, reached, request_to, value,
+};
 
-/// A workload's name, and what sets one of its pods apart.
-type Change = (&'static str, fn(&mut Value));
+/// The reads that tell whether a pod is a replica.
+const READS: [(Verb, &str); 3] = [
+    (Verb::List, "services"),
+    (Verb::List, "endpointslices"),
+    (Verb::Get, "daemonsets"),
+];
 
-/// Creates a workload that selects the label `app`, and returns the reference of its pods to it.
-async fn workload(client: &Client, kind: &str, name: &str, status: Value) -> Value {
-    let resource = ApiResource::from_gvk(&GroupVersionKind::gvk("apps", "v1", kind));
-    let api = Api::<DynamicObject>::namespaced_with(client.clone(), "default", &resource);
-    let (labels, spec) = (
-        json!({"app": name}),
-        json!({"containers": [{"name": "c", "image": "i"}]}),
-    );
-    let object = json!({
-        "apiVersion": "apps/v1", "kind": kind,
-        "metadata": {"name": name, "labels": {TEST_LABEL: "yes"}, "annotations": {"deprecated.daemonset.template.generation": "2"}},
-        "spec": {"selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": spec}},
-    });
-    let object = serde_json::from_value(object).unwrap();
-    let uid = api
-        .create(&PostParams::default(), &object)
-        .await
-        .unwrap()
-        .uid();
-    let status = Patch::Merge(json!({"status": status}));
-    api.patch_status(name, &PatchParams::default(), &status)
-        .await
-        .unwrap();
-    json!({"apiVersion": "apps/v1", "kind": kind, "name": name, "uid": uid, "controller": true})
-}
-
-async fn replica_set(client: &Client, name: &str, size: usize) -> Value {
-    workload(client, "ReplicaSet", name, json!({"replicas": size})).await
-}
-
-/// Creates the running pod `WORKLOAD-NODE`, after `change` has had its JSON.
-async fn pod_with(client: &Client, owner: &Value, node: &str, change: impl FnOnce(&mut Value)) {
-    let app = owner["name"].as_str().unwrap();
-    let name = format!("{app}-{node}");
-    let mut pod = json!({
-        "metadata": {"name": name, "labels": {"app": app}, "ownerReferences": [owner]},
-        "spec": {"nodeName": node, "containers": [{"name": "c", "image": "i"}]},
-        "status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]},
-    });
-    change(&mut pod);
-    let status = Patch::Strategic(json!({"status": pod["status"]}));
-    let (pods, pod) = (
-        Api::<Pod>::default_namespaced(client.clone()),
-        serde_json::from_value(pod),
-    );
-    pods.create(&PostParams::default(), &pod.unwrap())
-        .await
-        .unwrap();
-    pods.patch_status(&name, &PatchParams::default(), &status)
-        .await
-        .unwrap();
-}
-
-async fn pods(client: &Client, owner: &Value, nodes: &[&str]) {
-    for node in nodes {
-        pod_with(client, owner, node, |_| {}).await;
-    }
-}
-
-/// Fails these nodes together, while `suspect` has an open case too, and waits for their passes.
-async fn fail(setup: &mut Setup, nodes: &[&str]) {
-    let stats = setup.kube.handle.stats().pods.clone();
-    let (before, cases) = (value(&stats.nodes), nodes.iter().chain(&["suspect"]));
-    let cases = || cases.clone().map(|name| name.parse().unwrap()).collect();
-    for name in nodes {
-        let mut decision = first_step(&setup.kube.last_seen(name).await);
-        decision.evidence.stood = swimlet_fixtures::kube_client::PATIENCE;
-        setup.kube.handle.set_open_cases(cases());
-        setup.kube.order(name, swimlet_judge::PodOrder::Mark);
-        setup.kube.submit(decision);
-        assert_eq!(setup.kube.outcome().await, WriteOutcome::PodsOnly);
-    }
-    until("the passes have ended", async || {
-        setup.kube.handle.set_open_cases(cases());
-        value(&stats.nodes) == before + nodes.len() as u64
-    })
-    .await;
-}
-
-async fn marked(client: &Client) -> Vec<String> {
-    let pods = Api::<Pod>::default_namespaced(client.clone());
-    let mut marked = Vec::new();
-    for name in pods
-        .list(&ListParams::default())
-        .await
-        .unwrap()
-        .iter()
-        .map(Pod::name_any)
-    {
-        if name.ends_with("-a") && ready_status(client, "Pod", &name).await == "False" {
-            marked.push(name);
-        }
-    }
-    marked
-}
-
-/// Creates workloads on `a` and `b`, each with one reason for its pod on `a` to wait.
-async fn workloads_with_one_odd_pod(client: &Client) {
-    let elsewhere: [Change; 2] = [
-        ("unready", |pod| {
-            pod["status"]["conditions"][0]["status"] = json!("False")
-        }),
-        ("foreign", |pod| {
-            pod["metadata"]["ownerReferences"][0]["uid"] = json!("another")
-        }),
-    ];
-    let here: [Change; 3] = [
-        (
-            "claim",
-            |pod| {
-                pod["spec"]["volumes"] =
-                    json!([{"name": "v", "persistentVolumeClaim": {"claimName": "c"}}])
-            },
-        ),
-        ("ephemeral", |pod| {
-            let claim = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
-            pod["spec"]["volumes"] =
-                json!([{"name": "v", "ephemeral": {"volumeClaimTemplate": {"spec": claim}}}]);
-        }),
-        ("gate", |pod| {
-            pod["spec"]["readinessGates"] = json!([{"conditionType": "example.com/lb"}])
-        }),
-    ];
-    let changes = elsewhere.map(|it| (it, "b", "a")).into_iter();
-    for ((name, change), changed, other) in changes.chain(here.map(|it| (it, "a", "b"))) {
-        let owner = replica_set(client, name, 2).await;
-        pod_with(client, &owner, changed, change).await;
-        pods(client, &owner, &[other]).await;
-    }
-}
-
-pub(crate) async fn only_pods_whose_workload_keeps_a_ready_pod_on_a_healthy_host_leave_early(
-    server: Server,
-) {
-    let mut setup = Setup::of(server, Mode::Enforce, &["bare-a"]).await;
-    let client = &setup.client.clone();
-    pods(client, &replica_set(client, "web", 2).await, &["a", "b"]).await;
-    pods(client, &replica_set(client, "large", 65).await, &["a", "b"]).await;
-    pods(client, &replica_set(client, "single", 1).await, &["a"]).await;
-    pods(
-        client,
-        &replica_set(client, "doubtful", 2).await,
-        &["a", "suspect"],
-    )
-    .await;
-    workloads_with_one_odd_pod(client).await;
-    for (name, generation) in [("current", "2"), ("outdated", "1")] {
-        let status = json!({"currentNumberScheduled": 2, "updatedNumberScheduled": 1,
-                            "desiredNumberScheduled": 2, "numberMisscheduled": 0, "numberReady": 2});
-        let owner = workload(client, "DaemonSet", name, status).await;
-        let label = |pod: &mut Value| {
-            pod["metadata"]["labels"]["pod-template-generation"] = json!(generation)
-        };
-        pod_with(client, &owner, "a", label).await;
-        pods(client, &owner, &["b"]).await;
-    }
-    fail(&mut setup, &["a"]).await;
-    assert_eq!(marked(client).await, ["current-a", "large-a", "web-a"]);
-    assert_eq!(setup.kube.handle.marked_replicas(&setup.seen.node).len(), 3);
-    let mut lists = our_requests(&setup.server, "pods", "", Verb::List);
-    // The client also looks for the controller managers.
-    lists.retain(|list| list.namespace.as_deref() != Some("kube-system"));
-    for list in lists {
-        let is_of_node = list.query.contains("spec.nodeName");
-        assert!(
-            is_of_node || list.query.contains("labelSelector=app"),
-            "{list}"
-        );
-        assert_eq!(
-            list.query.contains("limit=64"),
-            list.query.contains("large"),
-            "{list}"
-        );
-    }
-}
-
-pub(crate) async fn one_read_of_a_workload_serves_all_nodes_that_had_failed(server: Server) {
-    for node in ["c", "d"] {
+/// Starts a leader that knows the Node "a" and these others.
+async fn leader(server: Server, others: &[&str]) -> Setup {
+    for node in others {
         dead_node(&server, node, &[]).await;
     }
     let mut setup = Setup::of(server, Mode::Enforce, &[]).await;
-    let client = &setup.client.clone();
-    pods(
+    for node in others {
+        setup.kube.last_seen(node).await;
+    }
+    setup
+}
+
+fn merge(target: &mut Value, more: Value) {
+    match (target, more) {
+        (Value::Object(target), Value::Object(more)) => {
+            for (key, value) in more {
+                merge(target.entry(key).or_insert(Value::Null), value);
+            }
+        }
+        (target, more) => *target = more,
+    }
+}
+
+fn owned_by(kind: &str, name: &str) -> Value {
+    let owner = json!({"apiVersion": "apps/v1", "kind": kind, "name": name, "uid": name, "controller": true});
+    json!({"metadata": {"ownerReferences": [owner]}})
+}
+
+/// Creates the Ready pod `APP-NODE` of the ReplicaSet `APP`, with `more` merged in.
+async fn pod(client: &Client, app: &str, node: &str, more: Value) {
+    let name = format!("{app}-{node}");
+    let mut pod = json!({
+        "metadata": {"name": name, "labels": {"app": app}},
+        "spec": {"nodeName": node, "containers": [{"name": "c", "image": "i"}]},
+    });
+    merge(&mut pod, owned_by("ReplicaSet", app));
+    merge(&mut pod, more);
+    let pods = Api::<Pod>::default_namespaced(client.clone());
+    let (pod, params) = (object(pod), PatchParams::default());
+    pods.create(&PostParams::default(), &pod).await.unwrap();
+    let conditions = ["ContainersReady", "Ready"].map(|it| json!({"type": it, "status": "True"}));
+    let status =
+        Patch::Strategic(json!({"status": {"phase": "Running", "conditions": conditions}}));
+    pods.patch_status(&name, &params, &status).await.unwrap();
+}
+
+/// Creates a Service that selects the app of its name, unless `more` says otherwise. It has one slice.
+async fn service(client: &Client, name: &str, more: Value, hosts: &[&str]) {
+    let mut spec = json!({"selector": {"app": name}, "ports": [{"name": "http", "port": 80}]});
+    merge(&mut spec, more);
+    let metadata = json!({"name": name, "labels": {TEST_LABEL: ""}});
+    let service = object(json!({"metadata": metadata, "spec": spec}));
+    let (services, params) = (
+        Api::<Service>::default_namespaced(client.clone()),
+        PostParams::default(),
+    );
+    services.create(&params, &service).await.unwrap();
+    slice(client, name, hosts, json!({})).await;
+}
+
+/// Adds a slice to a Service. The endpoint on a host that begins with `!` is not ready.
+async fn slice(client: &Client, service: &str, hosts: &[&str], more: Value) {
+    let endpoints = hosts.iter().zip(1..).map(|(host, index)| {
+        let address = match more["addressType"].as_str() {
+            Some("IPv6") => format!("fd00::{index}"),
+            _ => format!("10.1.0.{index}"),
+        };
+        let (ready, node) = (!host.starts_with('!'), host.trim_start_matches('!'));
+        json!({"addresses": [address], "conditions": {"ready": ready}, "nodeName": node})
+    });
+    let mut slice = json!({
+        "metadata": {"generateName": format!("{service}-"), "labels": {"kubernetes.io/service-name": service, TEST_LABEL: ""}},
+        "addressType": "IPv4",
+        "ports": [{"name": "http", "port": 8080}],
+        "endpoints": Value::from_iter(endpoints),
+    });
+    merge(&mut slice, more);
+    let slices = Api::<EndpointSlice>::default_namespaced(client.clone());
+    let (slice, params) = (object(slice), PostParams::default());
+    slices.create(&params, &slice).await.unwrap();
+}
+
+/// Creates a DaemonSet in its second template generation, with a Service and a pod of `generation` on "a".
+async fn daemon_set(client: &Client, name: &str, strategy: &str, generation: &str, more: Value) {
+    let labels = json!({"app": name});
+    let template = json!({"metadata": {"labels": labels}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
+    let set = object(json!({
+        "metadata": {"name": name, "labels": {TEST_LABEL: ""}, "annotations": {"deprecated.daemonset.template.generation": "2"}},
+        "spec": {"selector": {"matchLabels": labels}, "template": template, "updateStrategy": {"type": strategy}},
+    }));
+    let sets = Api::<DaemonSet>::default_namespaced(client.clone());
+    let set = sets.create(&PostParams::default(), &set).await.unwrap();
+    let mut status = json!({
+        "observedGeneration": set.metadata.generation, "desiredNumberScheduled": 2, "currentNumberScheduled": 2,
+        "updatedNumberScheduled": 1, "numberMisscheduled": 0, "numberReady": 2,
+    });
+    merge(&mut status, more);
+    let (params, status) = (
+        PatchParams::default(),
+        Patch::Merge(json!({"status": status})),
+    );
+    sets.patch_status(name, &params, &status).await.unwrap();
+    let mut member = owned_by("DaemonSet", name);
+    member["metadata"]["labels"] = json!({"pod-template-generation": generation});
+    pod(client, name, "a", member).await;
+    service(client, name, json!({}), &["a", "b"]).await;
+}
+
+/// Returns the names of the pods that are not Ready.
+async fn marked(client: &Client) -> Vec<String> {
+    let pods = Api::<Pod>::default_namespaced(client.clone());
+    let pods = pods.list(&ListParams::default()).await.unwrap().into_iter();
+    let marked = pods.filter(|pod| condition(&json!(pod), "Ready")["status"] == "False");
+    let mut names = Vec::from_iter(marked.map(|pod| pod.name_any()));
+    names.sort_unstable();
+    names
+}
+
+pub(crate) async fn only_pods_whose_services_can_spare_them_leave_early(server: Server) {
+    let setup = leader(server, &["b", "suspect"]).await;
+    let (client, plain) = (&setup.client, || json!({}));
+    let ingress = json!({"type": "NodePort", "externalTrafficPolicy": "Local"});
+    let published = json!({"publishNotReadyAddresses": true});
+    let leaders = json!({"selector": {"app": "leader", "role": "leader"}});
+    for (app, spec, hosts) in [
+        ("web", plain(), &["a", "b"][..]),
+        ("ingress", ingress, &["a", "b"]),
+        ("single", plain(), &["a"]),
+        ("same-host", plain(), &["a", "a"]),
+        ("unready", plain(), &["a", "!b"]),
+        ("doubtful", plain(), &["a", "suspect"]),
+        (
+            "local",
+            json!({"internalTrafficPolicy": "Local"}),
+            &["a", "b"],
+        ),
+        ("published", published, &["a", "b"]),
+        ("dual", plain(), &["a", "b"]),
+        ("ports", plain(), &["a", "b"]),
+        ("peers", plain(), &["a", "b"]),
+    ] {
+        pod(client, app, "a", plain()).await;
+        service(client, app, spec, hosts).await;
+    }
+    slice(client, "dual", &["a"], json!({"addressType": "IPv6"})).await;
+    slice(
         client,
-        &replica_set(client, "web", 4).await,
-        &["a", "b", "c", "d"],
+        "ports",
+        &["a"],
+        json!({"ports": [{"name": "admin"}]}),
     )
     .await;
-    fail(&mut setup, &["a", "c", "d"]).await;
-    assert_eq!(value(&setup.kube.handle.stats().pods.marked), 3);
+    let discovery = json!({"selector": {"app": "peers"}, "publishNotReadyAddresses": true});
+    service(client, "discovery", discovery, &["a"]).await;
+    pod(client, "no-service", "a", plain()).await;
+    // One Service could spare the leader, and the other has only that pod.
+    pod(
+        client,
+        "leader",
+        "a",
+        json!({"metadata": {"labels": {"role": "leader"}}}),
+    )
+    .await;
+    service(client, "leader", plain(), &["a", "b"]).await;
+    service(client, "only-leader", leaders, &["a"]).await;
+    // Two workloads of one pod each.
+    for (app, node) in [("blue", "a"), ("green", "b")] {
+        let mut member = owned_by("ReplicaSet", app);
+        member["metadata"]["labels"] = json!({"app": "shop"});
+        pod(client, app, node, member).await;
+    }
+    service(client, "shop", plain(), &["a", "b"]).await;
+
+    setup.kube.suspect(&["suspect"]);
+    setup.carry_out(PodOrder::MarkReplicas).await;
+    let expected = ["blue-a", "ingress-a", "peers-a", "web-a"];
+    assert_eq!(marked(client).await, expected);
+    let replicas = setup.kube.handle.marked_replicas(&setup.seen.node);
+    assert_eq!(Vec::from_iter(replicas.iter().map(|it| &it.1)), expected);
     assert_eq!(
-        our_requests(&setup.server, "replicasets", "", Verb::Get).len(),
-        1
+        setup.event("web-a", "NodeNotReady").await["message"],
+        "swimlet marked the pod NotReady, because its node a is not responding, and each of its Services has \
+         another endpoint"
     );
 }
 
-pub(crate) async fn pods_wait_if_their_workload_may_not_be_read(server: Server) {
-    let mut setup = Setup::of(server, Mode::Enforce, &[]).await;
-    let client = &setup.client.clone();
-    pods(client, &replica_set(client, "web", 2).await, &["a", "b"]).await;
-    let denial = Answer::forbidden("no role allows it");
-    setup
-        .server
-        .answer_all(request_to(Verb::Get, "replicasets"), denial);
-    fail(&mut setup, &["a"]).await;
-    assert_eq!(
-        our_requests(&setup.server, "replicasets", "", Verb::Get).len(),
-        1
-    );
-    assert_eq!(marked(client).await, [""; 0]);
-    assert!(
-        setup
-            .kube
-            .handle
-            .readiness()
-            .missing
-            .is_none_or(|missing| missing.is_empty())
-    );
+pub(crate) async fn a_pods_own_conditions_keep_it_in_a_service_that_could_spare_it(server: Server) {
+    let setup = leader(server, &["b"]).await;
+    let volume = |volume: Value| json!({"spec": {"volumes": [volume]}});
+    let claim =
+        json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
+    let gates = json!([{"conditionType": "example.com/lb"}]);
+    for (app, more) in [
+        ("scratch", volume(json!({"name": "v", "emptyDir": {}}))),
+        (
+            "claim",
+            volume(json!({"name": "v", "persistentVolumeClaim": {"claimName": "c"}})),
+        ),
+        (
+            "ephemeral",
+            volume(json!({"name": "v", "ephemeral": {"volumeClaimTemplate": {"spec": claim}}})),
+        ),
+        ("gate", json!({"spec": {"readinessGates": gates}})),
+        (
+            "critical",
+            json!({"spec": {"priorityClassName": "system-node-critical"}}),
+        ),
+        (
+            "dns",
+            json!({"spec": {"priorityClassName": "system-cluster-critical"}}),
+        ),
+        ("db", owned_by("StatefulSet", "db")),
+    ] {
+        pod(&setup.client, app, "a", more).await;
+        service(&setup.client, app, json!({}), &["a", "b"]).await;
+    }
+    setup.carry_out(PodOrder::MarkReplicas).await;
+    assert_eq!(marked(&setup.client).await, ["dns-a", "scratch-a"]);
 }
 
-/// The first host's case has closed, but its pod is still marked.
-pub(crate) async fn a_pod_that_was_marked_since_the_read_does_not_count(server: Server) {
-    dead_node(&server, "b", &[]).await;
-    let mut setup = Setup::of(server, Mode::Enforce, &[]).await;
-    let client = &setup.client.clone();
-    pods(client, &replica_set(client, "web", 2).await, &["a", "b"]).await;
-    fail(&mut setup, &["b"]).await;
-    assert_eq!(ready_status(client, "Pod", "web-b").await, "False");
-    fail(&mut setup, &["a"]).await;
+pub(crate) async fn an_outdated_pod_waits_only_if_its_daemon_set_would_delete_it(server: Server) {
+    let setup = leader(server, &["b"]).await;
+    let (client, rolling) = (&setup.client, "RollingUpdate");
+    let misscheduled = json!({"updatedNumberScheduled": 2, "numberMisscheduled": 1});
+    for (name, strategy, generation, status) in [
+        ("current", rolling, "2", json!({})),
+        ("outdated", rolling, "1", json!({})),
+        ("manual", "OnDelete", "1", json!({})),
+        (
+            "rolled-back",
+            rolling,
+            "1",
+            json!({"updatedNumberScheduled": 2}),
+        ),
+        ("misscheduled", rolling, "1", misscheduled),
+    ] {
+        daemon_set(client, name, strategy, generation, status).await;
+    }
+    pod(client, "orphan", "a", owned_by("DaemonSet", "orphan")).await;
+    service(client, "orphan", json!({}), &["a", "b"]).await;
+    setup.carry_out(PodOrder::MarkReplicas).await;
+    let expected = ["current-a", "manual-a", "rolled-back-a"];
+    assert_eq!(marked(client).await, expected);
+}
+
+pub(crate) async fn a_waiting_pod_leaves_once_another_endpoint_is_ready(server: Server) {
+    let setup = leader(server, &["b", "suspect"]).await;
+    let client = &setup.client;
+    for (app, other) in [("doubtful", "suspect"), ("starting", "!b")] {
+        pod(client, app, "a", json!({})).await;
+        service(client, app, json!({}), &["a", other]).await;
+    }
+    setup.kube.suspect(&["suspect"]);
+    setup.carry_out(PodOrder::MarkReplicas).await;
     assert_eq!(marked(client).await, [""; 0]);
+    slice(client, "starting", &["b"], json!({})).await;
+    setup.until_ready_is("starting-a", "False").await;
+    assert_eq!(marked(client).await, ["starting-a"]);
+    setup.kube.suspect(&[]);
+    setup.until_ready_is("doubtful-a", "False").await;
+}
+
+/// The slice keeps it until the pod is garbage-collected.
+pub(crate) async fn an_endpoint_on_a_deleted_node_does_not_count(server: Server) {
+    let mut setup = leader(server, &["b", "deleted"]).await;
+    for (app, other) in [("stranded", "deleted"), ("web", "b")] {
+        pod(&setup.client, app, "a", json!({})).await;
+        service(&setup.client, app, json!({}), &["a", other]).await;
+    }
+    let (nodes, params) = (
+        Api::<Node>::all(setup.client.clone()),
+        DeleteParams::default(),
+    );
+    nodes.delete("deleted", &params).await.unwrap();
+    let is_gone = |input| matches!(input, Input::NodeGone(..)).then_some(());
+    setup.kube.next("the deletion", is_gone).await;
+    setup.carry_out(PodOrder::MarkReplicas).await;
+    assert_eq!(marked(&setup.client).await, ["web-a"]);
+}
+
+pub(crate) async fn every_service_and_every_page_of_slices_counts(server: Server) {
+    let setup = leader(server, &["b"]).await;
+    let client = &setup.client;
+    for app in ["many", "paged"] {
+        pod(client, app, "a", json!({})).await;
+    }
+    let selects_many = || json!({"selector": {"app": "many"}, "clusterIP": "None"});
+    service(client, "paged", json!({}), &["a"]).await;
+    for index in 0..20 {
+        service(
+            client,
+            &format!("many-{index}"),
+            selects_many(),
+            &["a", "b"],
+        )
+        .await;
+        slice(client, "paged", &["!b"], json!({})).await;
+    }
+    // These sort last.
+    service(client, "z", selects_many(), &["a"]).await;
+    slice(client, "paged", &["b"], json!({"metadata": {"name": "z"}})).await;
+    setup.carry_out(PodOrder::MarkReplicas).await;
+    assert_eq!(marked(client).await, ["paged-a"]);
+    let lists = our_requests(&setup.server, "endpointslices", "", Verb::List);
+    assert!(lists.iter().any(|list| list.query.contains("continue=")));
+}
+
+pub(crate) async fn failed_nodes_share_the_reads_of_their_own_services(server: Server) {
+    let setup = leader(server, &["b", "c", "d"]).await;
+    let (server, client, failed) = (&setup.server, &setup.client, ["a", "c", "d"]);
+    for node in failed {
+        pod(client, "web", node, json!({})).await;
+    }
+    service(client, "web", json!({}), &["a", "b", "c", "d"]).await;
+    service(client, "other", json!({}), &["b"]).await;
+    let mut read = server.hold(request_to(Verb::List, "services"));
+    for node in failed {
+        setup.kube.order(node, PodOrder::MarkReplicas);
+    }
+    reached(&mut read).await;
+    let (is_list, stats) = (node_pod_list(), &setup.kube.handle.stats().pods);
+    let lists = || {
+        server
+            .requests()
+            .iter()
+            .filter(|it| is_list.matches(it))
+            .count()
+    };
+    until("all pods are listed", async || lists() >= 3).await;
+    read.release();
+    until("all are marked", async || value(&stats.marked) == 3).await;
+
+    let [services, slices, sets] = READS.map(|(verb, it)| our_requests(server, it, "", verb));
+    assert_eq!((services.len(), slices.len(), sets.len()), (1, 1, 0));
+    for read in [&services[0], &slices[0]] {
+        assert_eq!(read.namespace.as_deref(), Some("default"));
+    }
+    let query = &slices[0].query;
+    assert!(query.contains("service-name+in+%28web%29"), "{query}");
+}
+
+pub(crate) async fn no_request_is_made_without_an_order(server: Server) {
+    let setup = leader(server, &["b"]).await;
+    daemon_set(&setup.client, "web", "RollingUpdate", "2", json!({})).await;
+    // It waits, so the passes repeat.
+    pod(&setup.client, "single", "a", json!({})).await;
+    service(&setup.client, "single", json!({}), &["a"]).await;
+    let is_ours = |it: &RequestRecord| {
+        let is_read = READS.iter().any(|(_, resource)| it.resource == *resource);
+        // The client also looks for the controller managers, in their namespace.
+        let is_on_pods = it.resource == "pods" && it.namespace.as_deref() != Some("kube-system");
+        it.user_agent.starts_with(USER_AGENT) && (is_read || is_on_pods)
+    };
+    let requests = || Vec::from_iter(setup.server.requests().into_iter().filter(is_ours));
+    assert_eq!(requests(), []);
+    setup.carry_out(PodOrder::MarkReplicas).await;
+    assert_eq!(marked(&setup.client).await, ["web-a"]);
+
+    // A pass waits here, so no other request is in flight.
+    let mut list = setup.server.hold(node_pod_list());
+    reached(&mut list).await;
+    setup.kube.order("a", PodOrder::Leave);
+    let before = requests();
+    list.release();
+    tokio::time::sleep(Duration::from_millis(2_500)).await;
+    let later = requests().split_off(before.len());
+    assert!(later.len() <= 1, "only the list may end: {later:?}");
+    assert!(before.iter().all(|request| request.verb != Verb::Watch));
+}
+
+pub(crate) async fn pods_wait_while_a_read_is_forbidden(server: Server) {
+    let setup = leader(server, &["b"]).await;
+    let (server, client) = (&setup.server, &setup.client);
+    daemon_set(client, "web", "RollingUpdate", "2", json!({})).await;
+    let failed = &setup.kube.handle.stats().pods.failed;
+    let denial = || Answer::forbidden("no role allows it");
+    for (verb, resource) in READS {
+        setup.kube.order("a", PodOrder::Wait);
+        server.clear_answers();
+        server.answer_all(request_to(verb, resource), denial());
+        setup.kube.order("a", PodOrder::MarkReplicas);
+        let is_denied =
+            || (our_requests(server, resource, "", verb).iter()).any(|it| it.code == 403);
+        until("the read is denied", async || is_denied()).await;
+        let before = value(failed);
+        until("a pass has failed", async || value(failed) > before).await;
+        assert_eq!(marked(client).await, [""; 0], "{resource}");
+    }
+    // The second step needs none of them.
+    for (verb, resource) in READS {
+        server.answer_all(request_to(verb, resource), denial());
+    }
+    setup.carry_out(PodOrder::MarkAll).await;
+    assert_eq!(marked(client).await, ["web-a"]);
 }

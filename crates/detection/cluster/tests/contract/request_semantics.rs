@@ -6,6 +6,7 @@ use k8s_openapi::api::events::v1::Event as EventsV1;
 use kube::ResourceExt;
 use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams, PostParams, Preconditions};
 use serde_json::{Value, json};
+use swimlet_fixtures::control_plane::make_pod;
 
 use crate::raw_api::{create_node, nodes, object, ready, refusal, refused, unknown, version};
 use crate::server::Server;
@@ -359,4 +360,65 @@ pub(crate) async fn both_event_apis_share_storage_and_require_the_objects_namesp
         refusal(misplaced.create(&PostParams::default(), &old_style).await),
         refused(422, "Invalid")
     );
+}
+
+pub(crate) async fn the_last_manager_to_change_a_pods_ready_status_owns_it(server: Server) {
+    let kubelet = server.client_named("kubelet/v1").unwrap();
+    make_pod(&kubelet, "n1", "web", Some("True")).await;
+    let pods = Api::<Pod>::default_namespaced(kubelet);
+    for (manager, change, owner) in [
+        (Some("swimlet"), json!({"status": "False"}), "swimlet"),
+        (None, json!({"status": "False", "reason": "R"}), "swimlet"),
+        (None, json!({"status": "True"}), "kubelet"),
+        (Some("other"), json!({"status": "False"}), "other"),
+        (Some("swimlet"), json!({"status": "False"}), "other"),
+    ] {
+        let mut patch = json!({"status": {"conditions": [change]}});
+        patch["status"]["conditions"][0]["type"] = json!("Ready");
+        let params = manager.map_or_default(PatchParams::apply);
+        let pod = (pods.patch_status("web", &params, &Patch::Strategic(&patch))).await;
+        let entries = pod.unwrap().metadata.managed_fields.unwrap().into_iter();
+        let owners = entries.filter(|entry| {
+            let conditions = &entry.fields_v1.as_ref().unwrap().0["f:status"]["f:conditions"];
+            conditions[r#"k:{"type":"Ready"}"#]["f:status"].is_object()
+        });
+        let owners = Vec::from_iter(owners.filter_map(|entry| entry.manager));
+        assert_eq!(owners, [owner], "after {patch} by {manager:?}");
+    }
+}
+
+pub(crate) async fn a_list_is_paged_and_selects_by_sets_of_labels(server: Server) {
+    let nodes = nodes(&server);
+    for (name, pool) in [
+        ("a", Some("x")),
+        ("b", Some("y")),
+        ("c", None),
+        ("d", Some("z")),
+    ] {
+        let labels = pool.map(|pool| json!({"pool": pool}));
+        let node = object(json!({"metadata": {"name": name, "labels": labels}}));
+        nodes.create(&PostParams::default(), &node).await.unwrap();
+    }
+    for (selector, expected) in [
+        ("pool in (x,z)", "ad"),
+        ("pool notin (x, z)", "bc"),
+        ("pool,pool!=y", "ad"),
+        ("pool in (x,y),pool=y", "b"),
+        ("!pool", "c"),
+    ] {
+        let (mut params, mut names) = (
+            ListParams::default().labels(selector).limit(1),
+            String::new(),
+        );
+        loop {
+            let page = nodes.list(&params).await.unwrap();
+            assert!(page.items.len() <= 1);
+            names.extend(page.iter().map(Node::name_any));
+            params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
+            if params.continue_token.is_none() {
+                break;
+            }
+        }
+        assert_eq!(names, expected, "{selector}");
+    }
 }

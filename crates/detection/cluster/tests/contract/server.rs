@@ -2,7 +2,7 @@
 
 use std::ops::Deref;
 
-use k8s_openapi::api::apps::v1::{DaemonSet, ReplicaSet};
+use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Event, Node, Pod, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -86,8 +86,6 @@ async fn clean(admin: &Client) {
     services.delete_collection(&now, &ours).await.unwrap();
     let slices: Api<EndpointSlice> = Api::default_namespaced(admin.clone());
     slices.delete_collection(&now, &ours).await.unwrap();
-    let sets: Api<ReplicaSet> = Api::default_namespaced(admin.clone());
-    sets.delete_collection(&now, &ours).await.unwrap();
     let sets: Api<DaemonSet> = Api::default_namespaced(admin.clone());
     sets.delete_collection(&now, &ours).await.unwrap();
     for namespace in ["default", "kube-node-lease", "swimlet-system"] {

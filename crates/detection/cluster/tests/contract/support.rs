@@ -11,10 +11,10 @@ use swimlet_cluster::{Clients, Deadlines, KubeClientConfig, Mode, Timing};
 use swimlet_fake_api::{
     Answer, Hold, HollowKubelet, HollowPod, KubeletSpec, Matcher, RequestRecord, Verb,
 };
-use swimlet_judge::{Decision, NodeSeen, WriteOutcome};
+use swimlet_judge::{Decision, Input, NodeSeen, PodOrder, PodReport, WriteOutcome};
 
 use super::server::Server;
-use swimlet_fixtures::kube_client::{PATIENCE, RELAXED, Running, config, decision};
+use swimlet_fixtures::kube_client::{PATIENCE, RELAXED, Running, config, decision, until};
 
 /// A Node "a" whose kubelet has died, and a leader that has seen the Node.
 pub(crate) struct Setup {
@@ -45,6 +45,60 @@ impl Setup {
             kube,
             seen,
         }
+    }
+
+    /// Gives the order for the pods of "a", and waits until a pass has carried it out.
+    pub(crate) async fn carry_out(&self, order: PodOrder) {
+        let done = &self.kube.handle.stats().pods.done;
+        let before = value(done);
+        self.kube.order("a", order);
+        until("a pass is done", async || value(done) > before).await;
+    }
+
+    /// Returns the pod controller's next report to the judge.
+    pub(crate) async fn report(&mut self) -> PodReport {
+        let pick = |input| match input {
+            Input::Pods { report, .. } => Some(report),
+            _ => None,
+        };
+        self.kube.next("a report on pods", pick).await
+    }
+
+    /// Returns the status of a pod's Ready condition.
+    pub(crate) async fn ready(&self, pod: &str) -> String {
+        ready_status(&self.client, "Pod", pod).await
+    }
+
+    pub(crate) async fn until_ready_is(&self, pod: &str, status: &str) {
+        let is_there = async || self.ready(pod).await == status;
+        until(&format!("{pod} has Ready={status}"), is_there).await;
+    }
+
+    /// Sets one of a pod's conditions, as its kubelet would.
+    pub(crate) async fn set_condition(&self, pod: &str, kind: &str, status: &str) {
+        let patch = json!({"status": {"conditions": [{"type": kind, "status": status}]}});
+        let (params, patch) = (PatchParams::default(), Patch::Strategic(patch));
+        let pods = objects(&self.client, "Pod", "pods", true);
+        pods.patch_status(pod, &params, &patch).await.unwrap();
+    }
+
+    /// Returns the status codes of swimlet's patches of pods.
+    pub(crate) fn pod_patches(&self) -> Vec<u16> {
+        let patches = our_requests(&self.server, "pods", "status", Verb::Patch);
+        patches.iter().map(|request| request.code).collect()
+    }
+
+    /// Waits for an Event with this reason on the object of this name.
+    pub(crate) async fn event(&self, name: &str, reason: &str) -> Value {
+        let mut found = None;
+        until(&format!("{name} has the Event {reason}"), async || {
+            let mut events = events(&self.client).await.into_iter();
+            found =
+                events.find(|it| it["involvedObject"]["name"] == name && it["reason"] == reason);
+            found.is_some()
+        })
+        .await;
+        found.unwrap()
     }
 }
 
@@ -243,8 +297,8 @@ pub(crate) fn request_to(verb: Verb, resource: &str) -> Matcher {
         .user_agent(USER_AGENT)
 }
 
-/// Matches the pod marker's lists. Regime detection lists pods too, but in one namespace.
-pub(crate) fn pod_marker_list() -> Matcher {
+/// Matches the lists of a failed node's pods. Regime detection lists pods too, but in one namespace.
+pub(crate) fn node_pod_list() -> Matcher {
     request_to(Verb::List, "pods").all_namespaces()
 }
 
@@ -266,7 +320,7 @@ pub(crate) fn value(counter: &AtomicU64) -> u64 {
     counter.load(Ordering::Relaxed)
 }
 
-/// Lets a pod without a workload be marked before its Node.
+/// Lets a pod without a workload and a Service be marked before its Node.
 pub(crate) async fn leaves_early(client: &Client, pod: &str) {
     let patch = json!({"metadata": {"annotations": {"swimlet.dev/wait-for-node": "false"}}});
     let (pods, params) = (objects(client, "Pod", "pods", true), PatchParams::default());

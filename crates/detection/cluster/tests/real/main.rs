@@ -117,16 +117,18 @@ async fn assert_marked_as_in_tree(admin: &Client, name: &str, before: &Value) {
     );
 }
 
-/// Waits for an Event on the Node and one on the pod.
+/// Waits for the Events on the Node and on the pod.
 async fn events_on_both(admin: &Client) {
     let events: Api<Event> = Api::namespaced(admin.clone(), "default");
     until("the Events exist", async || {
         let events = events.list(&ListParams::default()).await.unwrap().items;
-        let reasons: Vec<_> = events
-            .iter()
-            .filter_map(|event| event.reason.as_deref())
-            .collect();
-        reasons.contains(&"NodeUnreachableFromPeers") && reasons.contains(&"NodeNotReady")
+        let count = |reason| {
+            (events
+                .iter()
+                .filter(|it| it.reason.as_deref() == Some(reason)))
+            .count()
+        };
+        count("NodeUnreachableFromPeers") == 1 && count("NodeNotReady") == 2
     })
     .await;
 }

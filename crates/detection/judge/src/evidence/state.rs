@@ -10,12 +10,12 @@ use std::time::Duration;
 use swimlet_protocol::{MemberKey, Moment, NodeName};
 
 pub(crate) use self::contact::Contact;
-pub(crate) use self::marks::{Marks, PodMark, Write, WriteState};
+pub(crate) use self::marks::{Marks, PodMark, Progress, Write, WriteState};
 pub(crate) use self::objections::{CutOff, Objections};
 pub(crate) use self::restore::Restore;
 use crate::constants::{
     ECHO_WITHIN, GRADED_WITHIN, HEARD_WITHIN, HEARTBEAT_LOOK, LEASE_READ_INTERVAL,
-    RENEWAL_SEEN_WITHIN, SHUTDOWN_STALE_AFTER, SPARED_FOR,
+    RENEWAL_SEEN_WITHIN, REVERTS_WITHIN, SHUTDOWN_STALE_AFTER, SPARED_FOR,
 };
 use crate::evidence::echo::EchoTrack;
 use crate::evidence::heartbeat::HeartbeatTrack;
@@ -25,7 +25,7 @@ use crate::evidence::suspicion::Suspicion;
 use crate::interface::account::Awaits;
 use crate::interface::config::{Profile, Step};
 use crate::interface::node::{Lifecycle, NodeSeen, ReadyCondition, ReadyStatus};
-use crate::interface::output::PodOrder;
+use crate::interface::pods::PodOrder;
 use crate::interface::policy::{Policy, Pool};
 use crate::interface::verdict::{Rule, Verdict};
 use crate::rules::waits::Wait;
@@ -61,6 +61,12 @@ pub(crate) struct Node {
     first_seen_at: Moment,
     /// When the Node first showed the shutdown that it still announces, or did until it was marked.
     shutdown_announced_at: Option<Moment>,
+    /// Since when the Node has been cordoned or marked for removal.
+    draining_since: Option<Moment>,
+    /// When the agent's current process was first known.
+    pub(crate) agent_known_since: Moment,
+    /// When its kubelet may last have begun to revert marks: a pod was reverted, its host returned, or the API server did.
+    pub(crate) reverting_at: Option<Moment>,
     /// When a device last proved that the machine was off.
     proven_off_at: Option<Moment>,
     /// When its evidence last restarted, because this process may have missed a sign of life.
@@ -125,6 +131,9 @@ impl Node {
             marked_by_another_at: None,
             first_seen_at: now,
             shutdown_announced_at: None,
+            draining_since: None,
+            agent_known_since: now,
+            reverting_at: None,
             proven_off_at: None,
             resumed_at: None,
             marks: Marks::default(),
@@ -145,6 +154,7 @@ impl Node {
         node.objections.void_evidence(now);
         node.track_mark(now);
         node.track_shutdown(now);
+        node.track_drain(now);
         node
     }
 
@@ -166,6 +176,12 @@ impl Node {
         } else if !self.is_unknown() {
             self.shutdown_announced_at = None;
         }
+    }
+
+    /// Notes whether a drain may be under way. Call it after each change of `seen`.
+    pub(crate) fn track_drain(&mut self, now: Moment) {
+        let is_draining = self.seen.cordoned || self.seen.deleting;
+        self.draining_since = is_draining.then(|| self.draining_since.unwrap_or(now));
     }
 
     /// Records that the agent answered a member at `at`. That closes the case, unless a member has
@@ -328,6 +344,16 @@ impl Node {
         is_back.then_some(self.last.since)
     }
 
+    /// Whether a drain may have been under way at `time`, and still may be.
+    pub(crate) fn was_draining_at(&self, time: Moment) -> bool {
+        self.draining_since.is_some_and(|since| since <= time)
+    }
+
+    /// Whether its kubelet may be running, and has not had the time to show that.
+    pub(crate) fn are_pods_spared(&self, now: Moment) -> bool {
+        self.reverting_at.is_younger(now, REVERTS_WITHIN)
+    }
+
     /// Whether its host is back, and its kubelet is late in reverting the Node's mark. Only a default Lease then
     /// shows whether that kubelet runs at all.
     pub(crate) fn owes_revert(&self, now: Moment) -> bool {
@@ -435,6 +461,7 @@ impl Node {
             || self.checks.is_failing()
             || self.marks.is_in_progress()
             || self.pod_order != PodOrder::Leave
+            || self.restore != Restore::NotNeeded
     }
 
     /// Whether the sweep can skip a node that does not [need evaluation](Self::needs_evaluation).

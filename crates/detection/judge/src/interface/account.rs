@@ -86,7 +86,7 @@ pub enum Awaits {
     Release(Rule),
     /// The end of the node mark delay.
     Delay,
-    /// The API server, for the last reads and the patch.
+    /// The API server, for the last reads and the patches.
     Write,
     /// The node's return.
     Return,

@@ -7,7 +7,7 @@ use swimlet_protocol::Moment;
 use crate::interface::account::Missing;
 use crate::interface::evidence::{Evidence, Witness};
 use crate::interface::node::NodeSeen;
-use crate::interface::output::PodOrder;
+use crate::interface::pods::PodOrder;
 use crate::interface::standing::Standing;
 use crate::interface::table::Port;
 use crate::interface::verdict::{Rule, Verdict};

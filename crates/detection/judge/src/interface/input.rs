@@ -6,6 +6,7 @@ use std::time::Duration;
 use swimlet_protocol::{AgentAnswer, Check, MemberKey, NodeName, PortAnswer};
 
 use crate::interface::node::{NodeRef, NodeSeen};
+use crate::interface::pods::PodReport;
 use crate::interface::policy::Policy;
 use crate::interface::regime::RegimeSeen;
 use crate::interface::request::{AgentPod, Routes};
@@ -197,6 +198,13 @@ pub enum Input {
         /// The outcome of the write.
         outcome: WriteOutcome,
     },
+    /// The pod controller reports on an [order](crate::Output::Pods).
+    Pods {
+        /// The node that runs the pods.
+        node: NodeRef,
+        /// What it has found or done.
+        report: PodReport,
+    },
     /// What share of the nodes another aggregator sees alive.
     PeerView {
         /// The aggregator that sent its view.
@@ -333,7 +341,7 @@ pub enum WriteOutcome {
     Gone,
     /// The write failed, or its outcome is unknown.
     Failed,
-    /// The node's replicas are being marked, and its Node was left unchanged.
+    /// The first step has passed the live checks, and the Node was left unchanged.
     PodsOnly,
     /// Only the replicas would have been marked, but the aggregator is in observe mode.
     WouldMarkPods,

@@ -41,6 +41,8 @@ pub struct NodeSeen {
     pub ready: Option<ReadyCondition>,
     /// Whether the `swimlet.dev/hold` annotation stops writes for it.
     pub hold: bool,
+    /// Whether it is unschedulable, as during and after a drain.
+    pub cordoned: bool,
     /// Whether it is being removed: a deletion timestamp, or an autoscaler's deletion taint.
     pub deleting: bool,
     /// The KEP-5683 conditions that are True on it. A kubelet's `Ready=False` that announces a

@@ -8,6 +8,7 @@ use swimlet_protocol::{MemberKey, NodeName, VerifySubject};
 use crate::interface::evidence::Evidence;
 use crate::interface::input::SeenShare;
 use crate::interface::node::NodeRef;
+use crate::interface::pods::{OrderBasis, PodOrder};
 use crate::interface::policy::Policy;
 use crate::interface::request::HeartbeatRequest;
 use crate::interface::verdict::{Rule, Verdict};
@@ -24,9 +25,11 @@ pub enum Output {
         node: NodeRef,
         /// The order, which replaces the previous one.
         order: PodOrder,
+        /// What the order rests on.
+        basis: Box<OrderBasis>,
     },
-    /// The nodes that have an open case, or whose pods are to be marked. Sent on every tick while replicas may be marked or restored, so
-    /// its absence shows that the judge has stalled.
+    /// The nodes whose endpoints no Service can count on: those with an open case, and those that have failed.
+    /// Sent on every tick while pods under a Ready Node may be written, so its absence shows that the judge has stalled.
     OpenCases(BTreeSet<NodeName>),
     /// Requests a member's observers. Answer with [`crate::Input::Observers`].
     Observe {
@@ -65,21 +68,6 @@ pub enum Output {
     Notice(Notice),
 }
 
-/// What is to become of a node's pods. A pause, a hold and observe mode forbid every write all the same.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum PodOrder {
-    /// They are left to their kubelet and to Kubernetes.
-    #[default]
-    Leave,
-    /// The node has failed. Its replicas are to be NotReady once the writer has accepted a [`Decision`],
-    /// and all its pods while the Node is Unknown.
-    Mark,
-    /// They stay as they are, and the marked replicas may yet be restored.
-    Wait,
-    /// The host is back, so the replicas that this leader marked are to be Ready again.
-    Restore,
-}
-
 /// A verdict about one node, with its evidence.
 ///
 /// If [`Verdict::reason`] is `Some`, the decision requests that the node be marked `Ready=Unknown`.
@@ -99,13 +87,13 @@ pub struct Decision {
     pub evidence: Evidence,
     /// The rule that produced the verdict.
     pub rule: Rule,
-    /// What remains of the node mark delay. If it is set, only the node's replicas are to be marked, and
-    /// the Node needs a later decision.
+    /// What remains of the node mark delay, which is zero if the Node waits only for its pods. If it is set,
+    /// this is the first step, and the Node needs a later decision.
     pub node_mark_in: Option<Duration>,
     /// The policy under which it was made; `None` stands for the installation's settings.
     pub policy: Option<Policy>,
-    /// Whether it repeats a decision that was not applied, for a node that has lacked proof of life for the
-    /// grace period. The writer then tolerates a slow API server. The evidence itself may be younger,
+    /// Whether it follows a decision or a mark of pods that was not applied, for a node that has lacked proof of
+    /// life for the grace period. The writer then tolerates a slow API server. The evidence itself may be younger,
     /// because a kubelet can fail long before its host falls silent.
     pub is_overdue: bool,
 }

@@ -16,6 +16,8 @@ pub struct Policy {
     pub profile: Profile,
     /// How long after a failure began the Node is marked. Replicas do not wait for it.
     pub node_mark_delay: Duration,
+    /// Whether a fence follows the Node's mark.
+    pub is_fenced: bool,
     /// Every pool that the node counts towards. The limit of each applies.
     pub pools: Vec<Pool>,
 }
@@ -52,6 +54,7 @@ impl Policy {
             mode,
             profile,
             node_mark_delay: DEFAULT_NODE_MARK_DELAY,
+            is_fenced: false,
             pools: Vec::new(),
         }
     }

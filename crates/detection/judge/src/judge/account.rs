@@ -113,7 +113,9 @@ impl Judge {
             Gate::Wait if holds::chance_to_object(facts, mark) != ChanceToObject::Given => {
                 Awaits::Objection
             }
-            Gate::Wait | Gate::Open | Gate::ReadLease => Awaits::Write,
+            Gate::Wait | Gate::Open | Gate::ReadLease | Gate::MarkPods | Gate::AwaitPods => {
+                Awaits::Write
+            }
         }
     }
 }

@@ -23,8 +23,9 @@ impl Judge {
         let evidence = self.evidence(node, facts, mark);
         let had_grace = (facts.missing_proof)
             .is_some_and(|missing_proof| missing_proof.silence.has_lasted(IN_TREE_GRACE));
+        let is_stuck = (node.marks.pods()).is_some_and(|mark| mark.stuck_since.is_some());
         let decision = Decision {
-            is_overdue: had_grace && node.marks.write().is_some(),
+            is_overdue: had_grace && (node.marks.write().is_some() || is_stuck),
             episode,
             node_mark_in: self.node_mark_in(node, facts, mark),
             ..decision(node, (mark.verdict, mark.rule), evidence)
@@ -42,6 +43,7 @@ impl Judge {
             episode,
             verdict: mark.verdict,
             began: mark.silence.began(),
+            lease: node.heartbeats.fingerprint(),
             at: now,
             state: WriteState::Pending,
         });

@@ -98,6 +98,7 @@ impl Judge {
                 episode,
                 outcome,
             } => self.on_write_outcome(&node, episode, outcome),
+            Input::Pods { node, report } => self.on_pod_report(&node, report),
             Input::PeerView { aggregator, seen } => self.on_peer_view(aggregator, seen),
             Input::AgentPod { node, pod } => self.on_agent_pod(node, pod),
             Input::RequestFailed(node) => self

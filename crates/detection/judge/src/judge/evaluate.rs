@@ -76,6 +76,7 @@ impl Judge {
         node.awaits = awaits;
         match gate {
             Gate::Open => self.decide(slot, facts, mark),
+            Gate::MarkPods => (node.marks).mark_all_pods(self.now, node.heartbeats.fingerprint()),
             Gate::Wait => {}
             Gate::Settle => node.marks.await_settling(self.now),
             Gate::Unchanged => node.record_verdict(self.now, mark.verdict, mark.rule),
@@ -84,8 +85,8 @@ impl Judge {
                 self.publish(slot, (Verdict::Withheld, rule), facts, mark);
             }
             // Among that many, the read before each Node's mark must do.
-            Gate::Delay if self.census.undecided > LEASE_READS_MAX => {}
-            Gate::Delay => self.read_lease(slot, LEASE_READ_INTERVAL),
+            Gate::Delay | Gate::AwaitPods if self.census.undecided > LEASE_READS_MAX => {}
+            Gate::Delay | Gate::AwaitPods => self.read_lease(slot, LEASE_READ_INTERVAL),
             Gate::AwaitQuorum => {
                 if let Some(case) = &mut node.case {
                     case.await_majority(self.now);

@@ -19,7 +19,7 @@ use crate::time::{Happened, latest};
 /// What must happen before a failed node is marked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Gate {
-    /// Nothing: the node can be marked. Only its replicas are, unless the Node is due too.
+    /// Nothing: the node can be marked. Only its replicas are, unless the Node is due and waits for no pod.
     Open,
     /// A wait has not ended yet.
     Wait,
@@ -37,6 +37,10 @@ pub(super) enum Gate {
     AwaitRenewal,
     /// The Lease must be read first.
     ReadLease,
+    /// Nothing but the node's other pods, which are to be marked now.
+    MarkPods,
+    /// The pod controller is marking them.
+    AwaitPods,
 }
 
 impl Judge {
@@ -62,6 +66,10 @@ impl Judge {
         if step == Step::Node && !self.is_settled_for_node(node, facts, Some(mark)) {
             return Gate::Settle;
         }
+        let waits_for_pods = step == Step::Node && self.waits_for_pods(node);
+        if waits_for_pods && node.marks.is_marking_all_pods() {
+            return Gate::AwaitPods;
+        }
         if holds::quorum(facts, &limits, mark) == Quorum::Unconfirmed {
             return Gate::AwaitQuorum;
         }
@@ -70,10 +78,11 @@ impl Judge {
             ChanceToObject::AwaitsEcho => Gate::Wait,
             ChanceToObject::AwaitsRenewal => Gate::AwaitRenewal,
             ChanceToObject::Given if self.may_renew_unseen(node, facts) => Gate::AwaitRenewal,
-            ChanceToObject::Given if node.heartbeats.has_fresh_read(self.now, watched) => {
-                Gate::Open
+            ChanceToObject::Given if !node.heartbeats.has_fresh_read(self.now, watched) => {
+                Gate::ReadLease
             }
-            ChanceToObject::Given => Gate::ReadLease,
+            ChanceToObject::Given if waits_for_pods => Gate::MarkPods,
+            ChanceToObject::Given => Gate::Open,
         }
     }
 

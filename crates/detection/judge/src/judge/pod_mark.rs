@@ -33,17 +33,16 @@ impl Judge {
         facts: &Facts,
         mark: Ruling,
     ) -> Option<Duration> {
-        let (first, second) = (
-            node.profile.timing(Step::Replicas),
-            node.profile.timing(Step::Node),
-        );
+        let lease_window = |step| node.profile.timing(step).lease_window;
+        let (first, second) = (lease_window(Step::Replicas), lease_window(Step::Node));
         let is_settled = self.is_settled_for_node(node, facts, Some(mark));
-        let is_read = (node.heartbeats).has_fresh_read(self.now, second.lease_window);
+        let is_read = (node.heartbeats).has_fresh_read(self.now, second);
         // The first step's waits have passed, so at most the differences remain.
         let waits = [
             self.delay_for(node, facts, mark),
-            (!is_settled).then(|| second.settling.saturating_sub(first.settling)),
-            (!is_read).then(|| second.lease_window.saturating_sub(first.lease_window)),
+            (!is_settled).then(|| extra_settling(node)),
+            (!is_read).then(|| second.saturating_sub(first)),
+            self.waits_for_pods(node).then_some(Duration::ZERO),
         ];
         waits.into_iter().flatten().max()
     }
@@ -56,10 +55,8 @@ impl Judge {
         facts: &Facts,
         ruling: Option<Ruling>,
     ) -> bool {
-        let settling = |step| node.profile.timing(step).settling;
-        let difference = settling(Step::Node).saturating_sub(settling(Step::Replicas));
         let since = node.marks.pods().and_then(|mark| mark.settling_since);
-        let has_waited = since.is_some_and(|since| self.now.since(since) >= difference);
+        let has_waited = since.is_some_and(|since| self.now.since(since) >= extra_settling(node));
         (has_waited && self.has_delay(node)) || self.may_write(node, facts, ruling, Step::Node)
     }
 
@@ -123,7 +120,9 @@ impl Judge {
     pub(super) fn describe_pod_mark(&self, node: &Node, mark: PodMark) -> String {
         let are = if mark.is_enforced { "are" } else { "would be" };
         let left = self.delay_left(node, mark).as_secs_f64().ceil();
-        if left > 0.0 {
+        if node.marks.is_marking_all_pods() {
+            "All its pods are being marked; the Node waits for them.".to_owned()
+        } else if left > 0.0 {
             let pod = self.waiting_pod(&node.seen.node.name);
             let cause = pod.map(|pod| format!(" ({pod})")).unwrap_or_default();
             format!("Only its replicas {are} marked; the Node follows in {left} s{cause}.")
@@ -157,8 +156,14 @@ impl Judge {
     }
 }
 
+/// How much longer than its replicas a Node waits after a disruption.
+fn extra_settling(node: &Node) -> Duration {
+    let settling = |step| node.profile.timing(step).settling;
+    settling(Step::Node).saturating_sub(settling(Step::Replicas))
+}
+
 /// When the delay began, as in [`holds::node_mark_delay`].
-fn delay_began(node: &Node, mark: PodMark) -> Moment {
+pub(super) fn delay_began(node: &Node, mark: PodMark) -> Moment {
     let suspected_at = (node.suspected_at()).filter(|_| mark.decision.verdict == Unreachable);
     let earliest = suspected_at.map(|at| at.before(PROBE_PERIOD));
     earliest.at_least(mark.since)

@@ -338,9 +338,13 @@ fn no_further_pod_is_marked_on_a_forbidden_decision() {
     let confirms = |scene: &Scene| {
         let mut scene = scene.clone();
         scene.order_pods();
-        scene.node().pod_order == crate::PodOrder::Mark
+        scene.node().pod_order.marks()
     };
-    each_causes(&crash(), confirms, &[Scene::decide, Scene::mark_pods]);
+    each_causes(&crash(), confirms, &[Scene::mark_pods]);
+    assert!(
+        !confirms(&with(&crash(), Scene::decide)),
+        "the writer checks it first"
+    );
     let mut scene = with(&crash(), Scene::mark_pods);
     scene.node_mut().seen.hold = true;
     scene.review_pod_mark();

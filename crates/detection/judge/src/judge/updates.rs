@@ -5,7 +5,7 @@ use std::time::Duration;
 use swimlet_protocol::NodeName;
 
 use super::Judge;
-use crate::constants::{ADDRESSES_MAX, ECHO_WITHIN, NODES_MAX};
+use crate::constants::{ADDRESSES_MAX, ECHO_WITHIN, HIDES_RECOVERY_FROM, NODES_MAX};
 use crate::evidence::nodes::Slot;
 use crate::evidence::state::{Node, Write, WriteState};
 use crate::evidence::suspicion::Suspicion;
@@ -69,6 +69,7 @@ impl Judge {
         let change = ready_change(node.seen.ready.as_ref(), seen.ready.as_ref());
         node.seen = seen;
         node.track_shutdown(self.now);
+        node.track_drain(self.now);
         match change {
             ReadyChange::Same => {}
             ReadyChange::Heartbeat => self.on_status_report(slot),
@@ -157,6 +158,11 @@ impl Judge {
             }
             for node in self.world.nodes.values_mut() {
                 node.requests.forget_failure();
+                // A kubelet that has recovered could not revert its mark. Only one outage counts, so that a flapping
+                // API server does not keep a dead node's pods Ready.
+                if outage >= HIDES_RECOVERY_FROM && node.has_own_unknown() {
+                    node.reverting_at.get_or_insert(self.now);
+                }
             }
         }
         self.evaluate_pending();
@@ -241,6 +247,7 @@ impl Judge {
             self.breakers.forget_notices();
             self.api.forget_warning();
             self.echoes.note_election(self.now);
+            self.inherit_marks();
             for node in self.world.nodes.values_mut() {
                 if !node.case.as_ref().is_some_and(Suspicion::hosts_aggregator) {
                     node.heartbeats.reset_baseline();
@@ -278,6 +285,8 @@ impl Judge {
         } else if outcome == WriteOutcome::PodsOnly {
             self.world.nodes[slot].restore.record_mark();
         }
+        // The next tick gives the order for the pods.
+        self.scheduler.tick_for_awaited(self.now, self.census.open);
     }
 }
 

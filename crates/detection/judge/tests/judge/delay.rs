@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use swimlet_judge::{
-    ApiHealth, Input, Limit, Mode, PodOrder, Policy, Profile, Rule, Step, Verdict, WaitingPods,
+    ApiHealth, Input, Limit, Mode, Policy, Profile, Rule, Step, Verdict, WaitingPods,
 };
 
 use super::fake_cluster::Mark::{Node, Replicas};
@@ -39,7 +39,7 @@ fn pod_marks(cluster: &FakeCluster) -> usize {
 }
 
 fn may_mark_pods(cluster: &FakeCluster) -> bool {
-    cluster.order("n3") == PodOrder::Mark && cluster.is_ready("n3")
+    cluster.order("n3").marks() && cluster.is_ready("n3")
 }
 
 /// Nine nodes whose installation has this profile and this delay in seconds.
@@ -87,8 +87,12 @@ fn each_profile_and_delay_marks_the_replicas_and_the_node_in_time() {
                 "{case}"
             );
             cluster.run(secs(2));
-            let orders = Vec::from_iter(cluster.orders.iter().map(|it| (it.0, it.2)));
-            assert_eq!(orders, [(failed_at + first, PodOrder::Mark)], "{case}");
+            let (ordered_at, _, order) = cluster.orders[0];
+            assert!(
+                order.marks() && ordered_at.since(failed_at + first) <= millis(50),
+                "{case}"
+            );
+            assert!(cluster.orders.iter().all(|it| it.2.marks()), "{case}");
         }
     }
 }
@@ -273,10 +277,7 @@ fn a_new_policy_applies_during_the_delay() {
     assert_eq!((pod_marks(&cluster), cluster.node_marks()), (2, 0));
     cluster.set_policy("n3", Some(with_delay(0)));
     cluster.run(secs(3));
-    assert_eq!(
-        cluster.marks("n3"),
-        [Replicas(Verdict::Unreachable), Node(Verdict::Unreachable)]
-    );
+    assert_eq!((pod_marks(&cluster), cluster.node_marks()), (3, 1));
 }
 
 #[test]

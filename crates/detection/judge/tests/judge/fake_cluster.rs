@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use swimlet_judge::{
     AgentPod, AnswerSeen, Ask, Brakes, Config, Decision, Finding, HeartbeatRequest, Input, Judge,
-    LeaseRead, Lifecycle, MemberChange, Mode, NodeRef, NodeRoute, NodeSeen, Notice, Output,
-    PodOrder, Policy, Profile, ReadyCondition, ReadyStatus, Routes, Rule, Switches, Verdict,
-    WatchHealth, WriteOutcome,
+    LeaseRead, Lifecycle, MemberChange, Mode, NodeRef, NodeRoute, NodeSeen, Notice, OrderBasis,
+    Output, PodOrder, PodReport, Policy, Profile, ReadyCondition, ReadyStatus, Routes, Rule,
+    Switches, Verdict, WatchHealth, WriteOutcome,
 };
 use swimlet_protocol::{
     AgentAnswer, Check, ClusterId, MemberKey, Moment, NodeName, PortAnswer, Role, Zone,
@@ -25,11 +25,16 @@ pub(super) const REPLICAS_LEAVE: Range<Duration> = secs(2)..secs(4);
 /// When its Node is marked. The delay starts at the first missed probe.
 pub(super) const NODE_FOLLOWS: Range<Duration> = secs(40)..secs(43);
 
-/// What a decision marks, and on which verdict. The Node's mark includes all its pods.
+/// What a decision marks, and on which verdict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mark {
     Replicas(Verdict),
     Node(Verdict),
+}
+
+/// The marks of a failure that lasts.
+pub(super) const fn both_steps(verdict: Verdict) -> [Mark; 2] {
+    [Mark::Replicas(verdict), Mark::Node(verdict)]
 }
 
 /// A mark at the time of its decision or its write.
@@ -132,6 +137,7 @@ pub(super) struct FakeHost {
     pub(super) hold: bool,
     /// A label says that the node runs no agent.
     has_opted_out: bool,
+    pub(super) cordoned: bool,
     pub(super) deleting: bool,
     pub(super) lifecycle: Vec<Lifecycle>,
     pub(super) ready: Option<ReadyCondition>,
@@ -156,6 +162,10 @@ pub(super) struct FakeCluster {
     pub(super) decisions: Vec<(Moment, Decision)>,
     pub(super) notices: Vec<(Moment, Notice)>,
     pub(super) orders: Vec<(Moment, NodeName, PodOrder)>,
+    /// What the latest order rests on.
+    pub(super) last_basis: OrderBasis,
+    /// What the pod controller reports of each second step.
+    pub(super) second_step: Option<PodReport>,
     pub(super) outputs: Vec<Output>,
     pub(super) requests: Vec<HeartbeatRequest>,
     /// Whether new nodes get an agent pod.
@@ -363,6 +373,8 @@ impl FakeCluster {
             notices: Vec::new(),
             asked_nodes: std::collections::VecDeque::new(),
             orders: Vec::new(),
+            last_basis: OrderBasis::default(),
+            second_step: Some(PodReport::AllMarked),
             outputs: Vec::new(),
             requests: Vec::new(),
             has_pods: true,
@@ -434,6 +446,7 @@ impl FakeCluster {
                 lease_may_have_ended: false,
                 hold: false,
                 has_opted_out: false,
+                cordoned: false,
                 deleting: false,
                 lifecycle: Vec::new(),
                 ready: Some(ReadyCondition {
@@ -537,6 +550,7 @@ impl FakeCluster {
             kubelet_port: 10_250,
             ready: host.ready.clone(),
             hold: host.hold,
+            cordoned: host.cordoned,
             deleting: host.deleting,
             lifecycle: host.lifecycle.clone(),
             agentless: host.has_opted_out,
@@ -622,6 +636,14 @@ impl FakeCluster {
     /// Each applied mark of a node.
     pub(super) fn marks(&self, name: &str) -> Vec<Mark> {
         self.writes_about(name).map(|write| write.mark).collect()
+    }
+
+    /// Runs until a node's Node has been marked.
+    #[track_caller]
+    pub(super) fn await_node_mark(&mut self, name: &str, within: Duration) {
+        self.run_until(within, |cluster| {
+            cluster.writes_about(name).any(Marked::is_node)
+        });
     }
 
     /// The number of nodes that have had a mark of either step.
@@ -770,7 +792,13 @@ impl FakeCluster {
             Output::RequestHeartbeat(request) => self.request(request),
             Output::ReadLease(node) => self.read_lease(node),
             Output::Notice(notice) => self.notices.push((self.now, notice)),
-            Output::Pods { node, order } => self.orders.push((self.now, node.name, order)),
+            Output::Pods { node, order, basis } => {
+                self.orders.push((self.now, node.name.clone(), order));
+                self.last_basis = *basis;
+                if let Some(report) = self.second_step.filter(|_| order == PodOrder::MarkAll) {
+                    self.schedule(millis(15), Input::Pods { node, report });
+                }
+            }
             Output::RequestThroughNode(node) => self.asked_nodes.push_back(node),
             other @ (Output::OpenCases(_)
             | Output::ApiHostSilent(_)

@@ -5,8 +5,7 @@ use swimlet_judge::{
     WriteOutcome,
 };
 
-use super::fake_cluster::Mark::Node;
-use super::fake_cluster::{AgentState, FakeCluster, FakeHost, millis, secs};
+use super::fake_cluster::{AgentState, FakeCluster, FakeHost, both_steps, millis, secs};
 
 /// Nine nodes, of which the first ones have opted out of the agent.
 fn cluster(agentless: usize, regime: Option<Regime>) -> FakeCluster {
@@ -51,7 +50,7 @@ fn a_node_without_an_agent_is_marked_when_its_heartbeats_expire() {
         let failed_at = cluster.now;
         cluster.kill("n0");
         cluster.run(secs(1800));
-        assert_eq!(cluster.marks("n0"), [Node(Verdict::HeartbeatSilent)]);
+        assert_eq!(cluster.marks("n0"), both_steps(Verdict::HeartbeatSilent));
         assert_eq!(cluster.writes[0].rule, Rule::HeartbeatExpired);
         let after = cluster.marked_after("n0", failed_at).unwrap();
         // Its last renewal was up to 10 s before it died.
@@ -62,7 +61,7 @@ fn a_node_without_an_agent_is_marked_when_its_heartbeats_expire() {
 
         cluster.host("n0").power = true;
         cluster.run(secs(1800));
-        assert_eq!(cluster.writes.len(), 1, "{:?}", cluster.writes);
+        assert_eq!(cluster.writes.len(), 2, "{:?}", cluster.writes);
         assert_eq!(cluster.verdict("n0"), Verdict::Unmonitored);
     }
 }
@@ -77,7 +76,7 @@ fn a_silent_node_without_an_agent_is_marked_during_its_removal() {
     assert_eq!(cluster.decided_marks, []);
     cluster.kill("n0");
     cluster.run(secs(1_000));
-    assert_eq!(cluster.marks("n0"), [Node(Verdict::HeartbeatSilent)]);
+    assert_eq!(cluster.marks("n0"), both_steps(Verdict::HeartbeatSilent));
 }
 
 /// The timeout is two periods of a slow Lease, or of status reports if there is no Lease.
@@ -194,8 +193,8 @@ fn an_unverifiable_node_is_marked_on_expired_heartbeats_only_in_the_relaxed_regi
         assert_eq!(cluster.decided_marks, []);
         cluster.run(secs(600));
         let found = cluster.marks("n3");
-        assert_eq!(found.len(), written, "{regime}: {found:?}");
-        assert!(found.iter().all(|it| *it == Node(Verdict::HeartbeatSilent)));
+        assert_eq!(found.len(), 2 * written, "{regime}: {found:?}");
+        assert!(both_steps(Verdict::HeartbeatSilent).starts_with(&found));
     }
 }
 
@@ -227,7 +226,7 @@ fn a_rejected_write_is_decided_again() {
     assert!(cluster.writes.is_empty());
     cluster.write_error = None;
     cluster.run(secs(20));
-    assert_eq!(cluster.marks("n0"), [Node(Verdict::HeartbeatSilent)]);
+    assert_eq!(cluster.marks("n0"), both_steps(Verdict::HeartbeatSilent));
 }
 
 /// A client other than a kubelet may renew more slowly than its Lease's duration implies.
@@ -249,7 +248,7 @@ fn the_observed_renewal_period_overrides_the_lease_duration() {
     }
     assert_eq!(cluster.decided_marks, []);
     cluster.run(secs(200));
-    assert_eq!(cluster.marks("n0"), [Node(Verdict::HeartbeatSilent)]);
+    assert_eq!(cluster.marks("n0"), both_steps(Verdict::HeartbeatSilent));
 }
 
 /// A kubelet that is configured to stop renewing shows life only by its status reports.
@@ -266,7 +265,7 @@ fn an_abandoned_lease_does_not_mark_a_node_that_reports_status() {
         cluster.host("n0").lease = None;
     }
     cluster.run(secs(1_000));
-    assert_eq!(cluster.marks("n0"), [Node(Verdict::HeartbeatSilent)]);
+    assert_eq!(cluster.marks("n0"), both_steps(Verdict::HeartbeatSilent));
 }
 
 /// Scenario 35.

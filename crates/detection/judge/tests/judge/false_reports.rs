@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swimlet_judge::{Finding, Input, Notice, PodOrder, Profile, Verdict};
+use swimlet_judge::{Finding, Input, Notice, Profile, Verdict};
 use swimlet_protocol::Role;
 
 use super::fake_cluster::{AgentState, FakeCluster, NODE_FOLLOWS, key, millis, secs};
@@ -94,7 +94,7 @@ fn a_node_cut_off_from_its_peers_is_marked_at_most_once() {
                 .any(|(_, notice)| matches!(notice, Notice::MeshCutOff { .. }))
         );
         assert_eq!(cluster.judge.stats().taken_back, written as u64, "{name}");
-        assert_ne!(cluster.order(&name), PodOrder::Mark, "{name}");
+        assert!(!cluster.order(&name).marks(), "{name}");
         total_marks += written;
         cluster.host(&name).side = 0;
         cluster.run(secs(30));

@@ -4,7 +4,7 @@ use swimlet_judge::{Notice, Profile, Rule, Verdict, WriteOutcome};
 use swimlet_protocol::Check;
 
 use super::fake_cluster::Mark::Node;
-use super::fake_cluster::{AgentState, FakeCluster, Kubelet, secs};
+use super::fake_cluster::{AgentState, FakeCluster, Kubelet, both_steps, secs};
 
 /// Scenario 13: only the agent is killed.
 #[test]
@@ -101,11 +101,11 @@ fn a_kubelet_without_heartbeats_is_marked_although_its_self_checks_pass() {
     assert_eq!(cluster.lease_reads, 0);
     let stopped = cluster.now;
     cluster.host("n5").heartbeats_stopped = true;
-    cluster.run_until(secs(900), |cluster| !cluster.marks("n5").is_empty());
+    cluster.await_node_mark("n5", secs(900));
     assert!(cluster.marked_after("n5", stopped).unwrap() >= secs(50));
-    assert_eq!(cluster.marks("n5"), [Node(Verdict::ApiCutOff)]);
+    assert_eq!(cluster.marks("n5"), both_steps(Verdict::ApiCutOff));
     assert_eq!(cluster.writes[0].rule, Rule::HeartbeatsSilent);
-    assert_eq!(cluster.writes.len(), 1);
+    assert_eq!(cluster.writes.len(), 2);
 }
 
 #[test]
@@ -119,7 +119,7 @@ fn flapping_self_checks_do_not_prevent_marking_a_kubelet_without_heartbeats() {
         cluster.host("n5").reported_checks = None;
         cluster.run(secs(30));
     }
-    assert_eq!(cluster.marks("n5"), [Node(Verdict::ApiCutOff)]);
+    assert_eq!(cluster.marks("n5"), both_steps(Verdict::ApiCutOff));
 }
 
 #[test]
@@ -143,8 +143,8 @@ fn a_failing_api_self_check_alone_causes_no_mark() {
     assert_eq!(cluster.decided_marks, []);
     // The node is marked once its heartbeats stop too.
     cluster.host("n5").heartbeats_stopped = true;
-    cluster.run_until(secs(3_600), |cluster| !cluster.marks("n5").is_empty());
-    assert_eq!(cluster.marks("n5"), [Node(Verdict::ApiCutOff)]);
+    cluster.await_node_mark("n5", secs(3_600));
+    assert_eq!(cluster.marks("n5"), both_steps(Verdict::ApiCutOff));
 }
 
 /// A host that is out of memory accepts some connections and drops others.
@@ -162,7 +162,7 @@ fn a_host_that_hangs_and_answers_only_at_times_does_not_lack_verifiers() {
     let hung = (Verdict::KubeletDown, Rule::PortDeadAndHeartbeatsSilent);
     let mut verdicts = cluster.verdicts("n5");
     verdicts.retain(|(verdict, _)| *verdict != Verdict::Unreachable);
-    assert_eq!(verdicts, [hung]);
+    assert_eq!(verdicts, [hung; 2], "one for each step");
     // Each silence outlasts only the replicas' threshold, and no agent answers for a restore.
     assert_eq!(
         cluster.marks("n5").last(),

@@ -6,8 +6,7 @@ use std::time::Duration;
 use swimlet_judge::{ApiHealth, Input, Profile, ReadyStatus, Rule, Verdict};
 use swimlet_protocol::Check;
 
-use super::fake_cluster::Mark::Node;
-use super::fake_cluster::{AgentState, FakeCluster, FakeHost, node_name, secs};
+use super::fake_cluster::{AgentState, FakeCluster, FakeHost, both_steps, node_name, secs};
 
 const AFTER_15_MINUTES: Range<Duration> = Duration::from_secs(900)..Duration::from_secs(915);
 
@@ -41,7 +40,7 @@ fn pass_proof_check(cluster: &mut FakeCluster, name: &str) {
 
 fn time_to_mark(cluster: &mut FakeCluster) -> Duration {
     let began = cluster.now;
-    cluster.run_until(secs(3600), |cluster| !cluster.writes.is_empty());
+    cluster.await_node_mark("n0", secs(3600));
     assert_eq!(cluster.writes[0].rule, Rule::HeartbeatExpired);
     cluster.node_marked_after("n0", began).unwrap()
 }
@@ -59,7 +58,7 @@ fn a_silent_kubelet_is_marked_after_15_minutes_although_its_self_checks_pass() {
     cluster.run(secs(30));
     assert!(cluster.is_ready("n0"));
     assert_eq!(cluster.verdict("n0"), Verdict::Alive);
-    assert_eq!(cluster.marks("n0"), [Node(Verdict::ApiCutOff)]);
+    assert_eq!(cluster.marks("n0"), both_steps(Verdict::ApiCutOff));
 }
 
 #[test]
@@ -81,7 +80,7 @@ fn a_dead_node_without_an_agent_is_marked_although_the_regime_is_unknown() {
     cluster.kill("n0");
     let after = time_to_mark(&mut cluster);
     assert!(AFTER_15_MINUTES.contains(&after), "{after:?}");
-    assert_eq!(cluster.marks("n0"), [Node(Verdict::HeartbeatSilent)]);
+    assert_eq!(cluster.marks("n0"), both_steps(Verdict::HeartbeatSilent));
 }
 
 #[test]
@@ -124,7 +123,7 @@ fn without_requests_only_a_lease_that_was_seen_to_be_renewed_counts() {
         }
         cluster.host("n0").heartbeats_stopped = true;
         cluster.run(secs(1800));
-        assert_eq!(cluster.decided_marks.len(), marks, "{reports_last}");
+        assert_eq!(cluster.decided_marks.len(), 2 * marks, "{reports_last}");
         assert_eq!(cluster.node_marks(), marks, "{reports_last}");
     }
 }

@@ -28,6 +28,7 @@ mod policy;
 mod process_pause;
 mod proof;
 mod requests;
+mod second_step;
 mod shutdown;
 mod summaries;
 mod switches;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use swimlet_judge::{Brake, Input, Notice, Output, Profile, Rule, Step, Verdict};
 use swimlet_protocol::{Check, Role};
 
-use super::fake_cluster::Mark::{Node, Replicas};
-use super::fake_cluster::{AgentState, FakeCluster, key, millis, secs};
+use super::fake_cluster::Mark::Replicas;
+use super::fake_cluster::{AgentState, FakeCluster, both_steps, key, millis, secs};
 
 /// Whether the judge has emitted a notice that the breaker tripped.
 fn tripped(cluster: &FakeCluster, brake: Brake) -> bool {
@@ -269,8 +269,8 @@ fn an_old_case_gets_a_new_quorum_check_when_its_hold_ends() {
     assert_eq!(cluster.decided_marks, []);
     cluster.host("n15").hold = false;
     cluster.send_node("n15");
-    cluster.run_until(secs(20), |cluster| !cluster.writes.is_empty());
-    assert_eq!(cluster.marks("n15"), [Node(Verdict::Unreachable)]);
+    cluster.await_node_mark("n15", secs(20));
+    assert_eq!(cluster.marks("n15"), both_steps(Verdict::Unreachable));
 }
 
 #[test]

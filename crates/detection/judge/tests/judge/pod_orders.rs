@@ -1,8 +1,8 @@
 //! The two steps with default settings, the restore, and the pods of a Node that is Unknown.
 
+use swimlet_judge::PodOrder::{Leave, MarkAll, MarkRemaining, MarkReplicas, Restore, Wait};
 use swimlet_judge::{
-    Input, Lifecycle, Mode, Output, PodOrder::Leave, PodOrder::Mark, PodOrder::Restore,
-    PodOrder::Wait, Profile, ReadyStatus, Verdict,
+    ApiHealth, Input, Lifecycle, Mode, Output, PodReport, Profile, ReadyStatus, Verdict,
 };
 use swimlet_protocol::Role;
 
@@ -64,7 +64,7 @@ fn replicas_are_restored_within_a_second_of_their_host() {
     cluster.run_until(secs(1), |cluster| cluster.order("n3") == Restore);
     cluster.run(secs(35));
     let orders = Vec::from_iter(cluster.orders.iter().map(|it| it.2));
-    assert_eq!(orders, [Mark, Wait, Restore, Leave]);
+    assert_eq!(orders, [MarkReplicas, Wait, Restore, Leave]);
     assert_eq!(cluster.node_marks(), 0);
 }
 
@@ -77,7 +77,7 @@ fn with_restores_off_the_pods_of_a_host_that_is_back_are_left_to_its_kubelet() {
     cluster.host("n3").power = true;
     cluster.run(secs(2));
     let orders = Vec::from_iter(cluster.orders.iter().map(|it| it.2));
-    assert_eq!(orders, [Mark, Wait, Leave]);
+    assert_eq!(orders, [MarkReplicas, Wait, Leave]);
 }
 
 #[test]
@@ -92,15 +92,10 @@ fn an_old_packet_restores_nothing() {
 
 #[test]
 fn each_condition_alone_prevents_a_restore() {
-    let changes: [fn(&mut FakeCluster); 5] = [
+    let changes: [fn(&mut FakeCluster); 4] = [
         |cluster| cluster.feed(Input::AgentStarted(key(Role::Agent, "n3"))),
         |cluster| cluster.host("n3").frozen_verifier = true,
         |cluster| cluster.run(secs(35)),
-        |cluster| {
-            cluster.feed(Input::Leadership(false));
-            cluster.run(secs(1));
-            cluster.feed(Input::Leadership(true));
-        },
         |cluster| {
             let node = cluster.node_ref("n3");
             cluster.api_works = false;
@@ -117,6 +112,102 @@ fn each_condition_alone_prevents_a_restore() {
     }
 }
 
+fn report(cluster: &mut FakeCluster, report: PodReport) {
+    let node = cluster.node_ref("n3");
+    cluster.feed(Input::Pods { node, report });
+}
+
+/// A follower, while another leader may be marking the replicas of a silent host.
+fn following_a_crash() -> FakeCluster {
+    let mut cluster = healthy();
+    cluster.feed(Input::Leadership(false));
+    cluster.kill("n3");
+    cluster.run(secs(10));
+    cluster
+}
+
+#[test]
+fn a_new_leader_restores_within_a_second_of_the_host_or_of_its_election() {
+    for is_back_first in [false, true] {
+        let mut cluster = following_a_crash();
+        cluster.host("n3").power = is_back_first;
+        cluster.run(secs(5));
+        cluster.feed(Input::Leadership(true));
+        cluster.host("n3").power = true;
+        cluster.run_until(secs(1), |cluster| cluster.order("n3") == Restore);
+        assert!(cluster.orders.iter().all(|it| it.1 == node_name("n3")));
+        assert!(cluster.last_basis.agent_known_for > secs(15));
+    }
+}
+
+#[test]
+fn a_new_leader_restores_nothing_if_the_agent_has_restarted_since_the_failure() {
+    for is_leader_first in [false, true] {
+        let mut cluster = following_a_crash();
+        cluster.feed(Input::Leadership(is_leader_first));
+        cluster.host("n3").power = true;
+        cluster.feed(Input::AgentStarted(key(Role::Agent, "n3")));
+        cluster.run(secs(2));
+        cluster.feed(Input::Leadership(true));
+        cluster.run(secs(10));
+        assert!(!has_had(&cluster, Restore), "{is_leader_first}");
+    }
+}
+
+#[test]
+fn the_order_tells_how_long_the_agents_process_has_been_known() {
+    let mut cluster = healthy();
+    cluster.feed(Input::AgentStarted(key(Role::Agent, "n3")));
+    cluster.kill("n3");
+    cluster.run(secs(10));
+    cluster.host("n3").power = true;
+    cluster.run_until(secs(1), |cluster| cluster.order("n3") == Restore);
+    assert!((secs(10)..=secs(11)).contains(&cluster.last_basis.agent_known_for));
+}
+
+#[test]
+fn restored_pods_are_watched_for_15_s() {
+    let mut cluster = after_a_crash(Mode::Enforce);
+    cluster.host("n3").power = true;
+    cluster.run(secs(25));
+    report(&mut cluster, PodReport::Restored);
+    cluster.run(secs(15));
+    assert_eq!(cluster.order("n3"), Restore);
+    cluster.run_until(secs(2), |cluster| cluster.order("n3") == Leave);
+}
+
+#[test]
+fn only_a_cordon_or_a_removal_from_before_the_failure_counts_as_a_drain() {
+    let drains: [fn(&mut FakeCluster); 2] = [
+        |cluster| cluster.host("n3").cordoned = true,
+        |cluster| cluster.host("n3").deleting = true,
+    ];
+    for (drain, comes_first) in drains.into_iter().flat_map(|it| [(it, true), (it, false)]) {
+        let mut cluster = healthy();
+        if !comes_first {
+            cluster.feed(Input::Paused(true));
+            cluster.kill("n3");
+            cluster.run(secs(5));
+        }
+        drain(&mut cluster);
+        cluster.send_node("n3");
+        cluster.feed(Input::Paused(false));
+        cluster.kill("n3");
+        cluster.run_until(secs(20), |cluster| cluster.order("n3") == MarkReplicas);
+        assert_eq!(cluster.last_basis.was_draining, comes_first);
+    }
+}
+
+#[test]
+fn a_reverted_pod_spares_all_for_22_s() {
+    let mut cluster = after_a_crash(Mode::Enforce);
+    report(&mut cluster, PodReport::Reverted);
+    cluster.run(secs(21));
+    assert_eq!(cluster.order("n3"), Wait);
+    cluster.run_until(secs(2), |cluster| cluster.order("n3") == MarkReplicas);
+    cluster.run_until(secs(10), |cluster| cluster.order("n3") == MarkAll);
+}
+
 #[test]
 fn a_restore_ends_when_the_agent_reports_that_its_kubelet_fails() {
     let mut cluster = after_a_crash(Mode::Enforce);
@@ -130,7 +221,7 @@ fn back_under_our_mark() -> FakeCluster {
     let mut cluster = healthy();
     cluster.kill("n3");
     cluster.run(secs(600));
-    assert_eq!(cluster.order("n3"), Mark);
+    assert_eq!(cluster.order("n3"), MarkRemaining);
     (cluster.host("n3").power, cluster.host("n3").deaf_watch) = (true, true);
     cluster.host("n3").reports_status = false;
     cluster.host("n3").reverts_marks = false;
@@ -146,6 +237,32 @@ fn the_pods_under_our_mark_are_spared_while_the_kubelet_runs() {
     assert!(!cluster.is_ready("n3") && cluster.orders.is_empty());
 }
 
+/// Its kubelet may have reverted the pods, and may be about to revert the Node.
+#[test]
+fn a_host_that_falls_silent_just_after_its_return_keeps_its_pods_for_22_s() {
+    let mut cluster = back_under_our_mark();
+    cluster.kill("n3");
+    cluster.run(secs(21));
+    assert_eq!(cluster.order("n3"), Wait);
+    cluster.run_until(secs(2), |cluster| cluster.order("n3") == MarkRemaining);
+}
+
+/// A kubelet that recovered meanwhile could not revert its mark.
+#[test]
+fn the_first_long_api_outage_spares_the_pods_under_our_mark_for_22_s() {
+    let mut cluster = healthy();
+    cluster.kill("n3");
+    cluster.run(secs(60));
+    for (outage, order) in [(5, MarkRemaining), (10, Wait), (10, MarkRemaining)] {
+        cluster.feed(Input::Api(ApiHealth::Failing));
+        cluster.run(secs(outage));
+        cluster.feed(Input::Api(ApiHealth::Working));
+        cluster.run(secs(21));
+        assert_eq!(cluster.order("n3"), order);
+        cluster.run_until(secs(2), |cluster| cluster.order("n3") == MarkRemaining);
+    }
+}
+
 /// Kubernetes alone takes at least 40 s.
 #[test]
 fn the_pods_under_our_mark_are_marked_again_when_the_node_fails_again() {
@@ -159,7 +276,7 @@ fn the_pods_under_our_mark_are_marked_again_when_the_node_fails_again() {
         let mut cluster = back_under_our_mark();
         cluster.run(secs(1));
         fail(&mut cluster);
-        cluster.run_until(secs(35), |cluster| cluster.order("n3") == Mark);
+        cluster.run_until(secs(35), |cluster| cluster.order("n3") == MarkRemaining);
         assert_eq!(cluster.writes.len(), 2, "one for each step");
     }
 }
@@ -179,7 +296,7 @@ fn the_pods_under_another_writers_unknown_are_marked_only_while_the_host_is_sile
     cluster.run(secs(90));
     assert!(cluster.orders.is_empty());
     cluster.kill("n3");
-    cluster.run_until(secs(10), |cluster| cluster.order("n3") == Mark);
+    cluster.run_until(secs(10), |cluster| cluster.order("n3") == MarkRemaining);
     cluster.feed(Input::Leadership(false));
     cluster.run_until(secs(2), |cluster| cluster.order("n3") == Leave);
 }
@@ -192,12 +309,12 @@ fn they_are_spared_for_30_s_after_that_unknown_unless_a_decision_came_first() {
     cluster.kill("n3");
     cluster.run(secs(29));
     assert!(cluster.orders.is_empty());
-    cluster.run_until(secs(3), |cluster| cluster.order("n3") == Mark);
+    cluster.run_until(secs(3), |cluster| cluster.order("n3") == MarkRemaining);
 
     let mut cluster = after_a_crash(Mode::Enforce);
     marked_by_another(&mut cluster, "n3", "NodeStatusUnknown");
     cluster.run(secs(10));
-    assert!(cluster.order("n3") == Mark && !has_had(&cluster, Leave));
+    assert!(cluster.order("n3") == MarkRemaining && !has_had(&cluster, Leave));
 }
 
 /// A partitioned leader must not mark the pods on the other side.
@@ -209,5 +326,8 @@ fn a_circuit_breaker_spares_them_unless_kubernetes_saw_the_heartbeats_stop() {
     cluster.update_hosts([0, 3, 6, 9], |host| host.power = false);
     cluster.run(secs(32));
     assert!(cluster.brakes().graded);
-    assert_eq!((cluster.order("n3"), cluster.order("n6")), (Leave, Mark));
+    assert_eq!(
+        (cluster.order("n3"), cluster.order("n6")),
+        (Leave, MarkRemaining)
+    );
 }

@@ -2,8 +2,8 @@
 
 use swimlet_judge::{Input, Limit, Mode, Percent, Policy, Profile, Rule, Step, Verdict};
 
-use super::fake_cluster::Mark::{Node, Replicas};
-use super::fake_cluster::{FakeCluster, secs};
+use super::fake_cluster::Mark::Replicas;
+use super::fake_cluster::{FakeCluster, both_steps, secs};
 
 fn enforce(profile: Profile) -> Policy {
     Policy::new(Mode::Enforce, profile)
@@ -165,6 +165,6 @@ fn without_leases_a_dead_node_above_the_limit_is_still_marked() {
         cluster.verdicts("n1"),
         [(Verdict::Withheld, Rule::PoolLimit)]
     );
-    cluster.run_until(secs(900), |cluster| !cluster.writes.is_empty());
-    assert_eq!(cluster.marks("n1"), [Node(Verdict::Unreachable)]);
+    cluster.await_node_mark("n1", secs(900));
+    assert_eq!(cluster.marks("n1"), both_steps(Verdict::Unreachable));
 }

@@ -11,7 +11,7 @@ use swimlet_protocol::{AgentAnswer, Answer, Bounded, PortAnswer, Role, Verified}
 
 use super::fake_cluster::Mark::{Node, Replicas};
 use super::fake_cluster::{
-    AgentState, FakeCluster, Kubelet, REPLICAS_LEAVE, key, millis, node_name, secs,
+    AgentState, FakeCluster, Kubelet, REPLICAS_LEAVE, both_steps, key, millis, node_name, secs,
 };
 
 /// How the judge learns of its pause.
@@ -270,10 +270,10 @@ fn a_pause_does_not_count_towards_a_dead_kubelets_grace_period() {
         cluster.run(secs(30));
         cluster.pause(secs(30), signal);
         let resumed = cluster.now;
-        cluster.run_until(secs(120), |cluster| !cluster.marks("n3").is_empty());
+        cluster.await_node_mark("n3", secs(120));
         let took = cluster.marked_after("n3", resumed).unwrap();
         assert!(took >= IN_TREE_GRACE, "{signal:?}: {took:?}");
-        assert_eq!(cluster.marks("n3"), [Node(Verdict::KubeletDown)]);
+        assert_eq!(cluster.marks("n3"), both_steps(Verdict::KubeletDown));
     }
 }
 

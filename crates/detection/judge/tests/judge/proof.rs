@@ -6,7 +6,7 @@ use swimlet_judge::{Input, MemberChange, Notice, Output, Profile, ProofStatus, R
 use swimlet_protocol::{Check, Role};
 
 use super::fake_cluster::Mark::{Node, Replicas};
-use super::fake_cluster::{AgentState, FakeCluster, key, node_name, secs};
+use super::fake_cluster::{AgentState, FakeCluster, both_steps, key, node_name, secs};
 
 /// Nodes without Leases whose proof checks pass.
 fn leases_off(nodes: usize) -> FakeCluster {
@@ -80,7 +80,7 @@ fn a_kubelet_that_alone_loses_the_api_server_is_marked_50_s_after_its_first_fail
     assert_eq!(cluster.requests, [], "a cached denial is still proof");
     let failed = cluster.now;
     run(&mut cluster, 60, &["n5"]);
-    assert_eq!(cluster.marks("n5"), [Node(Verdict::ApiCutOff)]);
+    assert_eq!(cluster.marks("n5"), both_steps(Verdict::ApiCutOff));
     let took = cluster.marked_after("n5", failed).unwrap();
     assert!((secs(50)..secs(53)).contains(&took), "{took:?}");
 }
@@ -267,5 +267,5 @@ fn a_silent_node_that_was_not_ready_is_marked_without_witnesses() {
     cluster.aggregators.clear();
     cluster.kill("n5");
     run(&mut cluster, 85, &[]);
-    assert_eq!(cluster.marks("n5"), [Node(Verdict::HeartbeatSilent)]);
+    assert_eq!(cluster.marks("n5"), both_steps(Verdict::HeartbeatSilent));
 }

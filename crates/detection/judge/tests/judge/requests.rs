@@ -3,7 +3,7 @@
 use swimlet_judge::{AgentPod, Input, Profile, ReadyStatus, RequestStatus, Verdict, Wait};
 
 use super::fake_cluster::Mark::{Node, Replicas};
-use super::fake_cluster::{FakeCluster, REPLICAS_LEAVE, node_name, secs};
+use super::fake_cluster::{FakeCluster, REPLICAS_LEAVE, both_steps, node_name, secs};
 
 fn pod(generation: u64, requested: u64, observed: u64) -> AgentPod {
     AgentPod {
@@ -152,7 +152,7 @@ fn a_dead_node_is_marked_although_its_pods_observed_generation_is_ahead() {
     cluster.send_pod("n15");
     cluster.host("n15").power = false;
     cluster.run(secs(60));
-    assert_eq!(cluster.marks("n15"), [Node(Verdict::Unreachable)]);
+    assert_eq!(cluster.marks("n15"), both_steps(Verdict::Unreachable));
 }
 
 #[test]

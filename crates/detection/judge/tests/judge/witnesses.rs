@@ -9,8 +9,7 @@ use swimlet_judge::{
 };
 use swimlet_protocol::{Check, MemberKey, Role};
 
-use super::fake_cluster::Mark::Node;
-use super::fake_cluster::{FakeCluster, Kubelet, REPLICAS_LEAVE, key, millis, secs};
+use super::fake_cluster::{FakeCluster, Kubelet, REPLICAS_LEAVE, both_steps, key, millis, secs};
 
 /// Any answer resets the silence, even a false one. The missing heartbeats still mark the node,
 /// after the grace period.
@@ -25,7 +24,7 @@ fn one_verifier_cannot_keep_a_dead_node_alive_for_ever() {
             cluster.run_until(secs(150), |cluster| !cluster.marks(name).is_empty());
             let took = cluster.marked_after(name, failed_at).unwrap();
             assert!(took >= secs(50), "{profile:?}: {took:?}");
-            assert_eq!(cluster.writes.len(), count + 1);
+            assert_eq!(cluster.marked_nodes(), count + 1);
             cluster.run(secs(120));
         }
         assert_eq!(cluster.judge.stats().claims_discredited, 0);
@@ -109,10 +108,10 @@ fn a_new_judge_does_not_mark_on_self_checks_that_never_passed() {
     cluster.start();
     cluster.feed(Input::Leadership(true));
     // A dead kubelet is still marked, no later than by the in-tree controller.
-    cluster.run_until(secs(60), |cluster| !cluster.marks("n7").is_empty());
-    assert_eq!(cluster.marks("n7"), [Node(Verdict::KubeletDown)]);
+    cluster.await_node_mark("n7", secs(60));
+    assert_eq!(cluster.marks("n7"), both_steps(Verdict::KubeletDown));
     cluster.run(secs(1_800));
-    assert_eq!(cluster.writes.len(), 1, "{:?}", cluster.writes);
+    assert_eq!(cluster.writes.len(), 2, "{:?}", cluster.writes);
     cluster.host("n5").kubelet = Kubelet::Killed;
     cluster.run_until(secs(1_200), |cluster| !cluster.marks("n5").is_empty());
 }
@@ -202,10 +201,10 @@ fn a_revert_is_reported_only_if_no_peer_reaches_the_node_for_a_minute() {
 #[test]
 fn an_earlier_api_cut_off_does_not_suppress_a_later_one() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
-    for (count, name) in ["n3", "n7"].into_iter().enumerate() {
+    for name in ["n3", "n7"] {
         cluster.host(name).reaches_api = false;
-        cluster.run_until(secs(120), |cluster| cluster.writes.len() == count + 1);
-        assert_eq!(cluster.marks(name), [Node(Verdict::ApiCutOff)]);
+        cluster.await_node_mark(name, secs(120));
+        assert_eq!(cluster.marks(name), both_steps(Verdict::ApiCutOff));
         cluster.run(secs(300));
     }
 }

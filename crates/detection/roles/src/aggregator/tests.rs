@@ -55,6 +55,7 @@ fn node(index: u8, address: u8) -> NodeSeen {
         kubelet_port: 10_250,
         ready: None,
         hold: false,
+        cordoned: false,
         deleting: false,
         lifecycle: Vec::new(),
         agentless: false,

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// `/v1/workloads`: whether an aggregator can read the workloads that show which pods are replicas.
-/// Each request checks its permissions.
+/// `/v1/workloads`: whether an aggregator can read the Services, EndpointSlices and DaemonSets that show which
+/// pods are replicas. Each request checks its permissions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]

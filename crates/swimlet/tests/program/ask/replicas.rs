@@ -27,7 +27,7 @@ async fn doctor_lists_all_pods_only_with_a_short_delay() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_the_permissions_for_workloads_doctor_warns() {
+async fn without_the_permissions_to_find_replicas_doctor_warns() {
     let mut place = Place::new(24).await;
     place.start_aggregator().await;
     // The check of the required permissions must have ended, so that it sees none of the answers below.
@@ -45,8 +45,7 @@ async fn without_the_permissions_for_workloads_doctor_warns() {
     assert_eq!(check_with(true)["health"], "fine");
     let found = check_with(false);
     assert_eq!(found["health"], "odd", "{found:#}");
-    for resource in ["replicasets", "replicationcontrollers", "daemonsets"] {
-        let permission = format!("get {resource}");
-        assert!(found.to_string().contains(&permission), "{found:#}");
+    for permission in ["list services", "list endpointslices", "get daemonsets"] {
+        assert!(found.to_string().contains(permission), "{found:#}");
     }
 }

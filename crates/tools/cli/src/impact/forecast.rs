@@ -3,6 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use swimlet_client::{PodContext, PodFacts, Readiness, Should, Situation, decide_pod};
+use swimlet_judge::{OrderBasis, PodOrder};
+use swimlet_protocol::NodeName;
+
 use super::job::Job;
 use super::report::Outage::{
     self, DependsOnOperator, NotChecked, Timed, UntilNodeReturns, UntilOperatorActs,
@@ -11,7 +15,7 @@ use super::report::{BRIEF_S, Cause};
 use super::settings::Settings;
 use super::snapshot::Snapshot;
 use super::timeline::{Crash, Detector, Timeline};
-use super::workload::{Controller, Marked, NodeId, Obstacle, Replica, Step};
+use super::workload::{Controller, NodeId, Obstacle, Replica, Step};
 use crate::objects::{Node, TOLERATION_MIN_S};
 use crate::text::{as_u64, count};
 
@@ -39,6 +43,8 @@ pub(super) struct Failure<'a> {
     /// Why the control plane stops, if it does.
     pub(super) control_plane: Option<&'static str>,
     crash: Crash<'a>,
+    /// The names of the nodes.
+    open_cases: BTreeSet<NodeName>,
 }
 
 /// How a failure unfolds with one detector.
@@ -93,7 +99,9 @@ impl<'a> Failure<'a> {
             let backends = &snapshot.webhooks[*index].backends;
             !backends.is_empty() && backends.iter().all(|pod| nodes.contains(&pod.node))
         };
+        let name = |id: &NodeId| snapshot.nodes[*id].metadata.name.parse().ok();
         Self {
+            open_cases: nodes.iter().filter_map(name).collect(),
             snapshot,
             settings,
             nodes,
@@ -112,16 +120,33 @@ impl<'a> Failure<'a> {
 
     /// Whether swimlet marks the pod at its first step, and not with the Node.
     fn leaves_early(&self, replica: &Replica) -> bool {
-        let covers =
-            |other: &Rc<Replica>| other.owner == replica.owner && !self.nodes.contains(&other.node);
-        match replica.marked {
-            Marked::WithNode => false,
-            Marked::Early => true,
-            Marked::IfReplicated => {
-                let mut siblings = self.snapshot.replicas[&replica.workload.id].iter();
-                !self.settings.lacks_workload_access() && siblings.any(covers)
-            }
-        }
+        *replica
+            .leaves_early
+            .get_or_init(|| matches!(self.first_step(replica), Some(Should::Mark(_))))
+    }
+
+    /// Applies the aggregators' rule to the pod. They ignore a Node with an invalid name.
+    fn first_step(&self, replica: &Replica) -> Option<Should> {
+        let node = &self.snapshot.nodes[replica.node];
+        let situation = Situation {
+            node: &node.metadata.name.parse().ok()?,
+            order: PodOrder::MarkReplicas,
+            basis: &OrderBasis {
+                was_draining: node.is_draining(),
+                ..OrderBasis::default()
+            },
+            open_cases: &self.open_cases,
+        };
+        let context = PodContext {
+            services: (replica.services.iter().filter_map(|it| it.endpoints())).collect(),
+            is_outdated: replica.is_outdated,
+        };
+        let pod = PodFacts {
+            readiness: Readiness::Ready,
+            traits: replica.traits,
+            context: (!self.settings.lacks_workload_access()).then_some(context),
+        };
+        Some(decide_pod(situation, &pod))
     }
 
     pub(super) fn obstacle(&self, replica: &Replica) -> Option<Obstacle> {

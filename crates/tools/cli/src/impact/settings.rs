@@ -47,7 +47,7 @@ pub(super) struct Installation {
     waiting_pods: PodSelectors,
     /// Whether heartbeat requests are neither turned off nor failing.
     requests_work: bool,
-    /// Whether the aggregators may not read all the workloads that show which pods are replicas.
+    /// Whether the aggregators lack a permission for the reads that show which pods are replicas.
     lacks_workload_access: bool,
     pub(super) policies: Vec<NodeLivenessPolicy>,
     /// The nodes whose agent answers.
@@ -222,7 +222,7 @@ impl Settings {
         let unclosed = "On Cilium, outside clients of a NodePort and connected UDP sockets can hang \
                         even with the connection cleaner.";
         let no_access = self.lacks_workload_access().then(|| {
-            "The aggregators may not read all workloads, so their pods are assumed to wait for \
+            "The aggregators lack a permission to find replicas, so pods are assumed to wait for \
              the Node; see `swimlet doctor`."
                 .to_owned()
         });

@@ -7,19 +7,19 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 use k8s_openapi::api::admissionregistration::v1::ValidatingWebhook;
-use k8s_openapi::api::apps::v1::{DaemonSet, DaemonSetStatus};
+use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::coordination::v1::LeaseSpec;
-use k8s_openapi::api::core::v1::{NamespaceSpec, PersistentVolumeSpec, ServiceSpec};
+use k8s_openapi::api::core::v1::{NamespaceSpec, PersistentVolumeSpec};
 use k8s_openapi::api::storage::v1::CSIDriverSpec;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::ResourceExt;
 use serde::de::DeserializeOwned;
-use swimlet_cluster::{Leaves, PodSelectors, WorkloadKind, is_up_to_date, leaves};
+use swimlet_cluster::{PodSelectors, Rollout};
 use swimlet_fence::{TAINT_EFFECT, TAINT_KEY, TAINT_VALUE};
 
 use super::job::Job;
 use super::workload::{
-    Controller, Marked, NodeId, Owner, Replica, Service, Step, Volume, Workload,
+    Controller, NodeId, Owner, Replica, Service, ServiceObject, Step, Volume, Workload,
 };
 use crate::cluster::Cluster;
 use crate::fencing::Unreadable;
@@ -54,7 +54,7 @@ pub(super) struct Snapshot {
     volumes: HashMap<String, Rc<Volume>>,
     namespaces: HashMap<String, Labels>,
     /// By `namespace/name`.
-    daemon_sets: HashMap<String, (ObjectMeta, DaemonSetStatus)>,
+    rollouts: HashMap<String, Rollout>,
 }
 
 #[derive(Default)]
@@ -208,7 +208,8 @@ impl Snapshot {
         }
     }
 
-    fn add_service(&mut self, Object { metadata, spec, .. }: Object<ServiceSpec>) {
+    fn add_service(&mut self, object: ServiceObject) {
+        let metadata = &object.0.metadata;
         let serves = |index: &usize| {
             let backend = self.webhooks[*index].spec.client_config.service.as_ref();
             backend.is_some_and(|backend| {
@@ -216,9 +217,10 @@ impl Snapshot {
             })
         };
         let webhooks = (0..self.webhooks.len()).filter(serves).collect();
-        let service = Service::new(&metadata, spec, webhooks);
+        let namespace = metadata.namespace.clone();
+        let service = Service::new(object, webhooks);
         if let Some((_, value)) = service.selector.last() {
-            let by_value = self.services.entry(metadata.namespace).or_default();
+            let by_value = self.services.entry(namespace).or_default();
             let services = by_value.entry(value.clone()).or_default();
             services.push(Rc::new(service));
         }
@@ -273,31 +275,26 @@ impl Snapshot {
     async fn read_daemon_sets(&mut self, cluster: &Cluster) {
         let add = |this: &mut Self, set: DaemonSet| {
             let name = format!("{}/{}", set.namespace().unwrap_or_default(), set.name_any());
-            let status = set.status.unwrap_or_default();
-            this.daemon_sets.insert(name, (set.metadata, status));
+            this.rollouts.insert(name, Rollout::of(&set));
         };
         self.read(cluster, "/apis/apps/v1/daemonsets", "rollouts", add)
             .await;
     }
 
-    fn marked(&self, pod: &Pod, waiting: &PodSelectors) -> Marked {
-        let metadata = pod.metadata.to_object_meta();
-        let is_current = |name: &str| {
-            let set = (self.daemon_sets).get(&format!("{}/{name}", pod.metadata.namespace));
-            set.is_some_and(|(set, status)| is_up_to_date(&metadata, set, status))
-        };
-        match leaves(&metadata, pod.spec.has_claim_or_gate(), waiting) {
-            Leaves::Early => Marked::Early,
-            Leaves::IfReplicated(kind, owner)
-                if kind != WorkloadKind::DaemonSet || is_current(&owner.name) =>
-            {
-                Marked::IfReplicated
-            }
-            Leaves::IfReplicated(..) | Leaves::WithNode => Marked::WithNode,
-        }
+    /// Whether the pod's DaemonSet would delete it. One that was not read might.
+    fn is_outdated(&self, pod: &Metadata) -> bool {
+        let name = |owner: &OwnerReference| format!("{}/{}", pod.namespace, owner.name);
+        let rollout = pod.controller().and_then(|it| self.rollouts.get(&name(it)));
+        rollout.is_none_or(|rollout| rollout.replaces(&pod.labels))
     }
 
     fn add_pod(&mut self, pod: Pod, node: NodeId, waiting: &PodSelectors) {
+        let services = self.services_of(&pod.metadata);
+        if let Ok(host) = pod.spec.node_name.parse() {
+            for service in &services {
+                service.add_endpoint(&pod, &host);
+            }
+        }
         let Some(owner) = Owner::of(&pod) else {
             return;
         };
@@ -315,6 +312,7 @@ impl Snapshot {
                 .get(&format!("{namespace}/{}", claim.claim_name))
                 .cloned()
         });
+        let traits = pod.parts().traits(waiting);
         let replica = Rc::new(Replica {
             workload: sibling.map_or_else(
                 || {
@@ -334,10 +332,12 @@ impl Snapshot {
                 .spec
                 .toleration(TAINT_KEY, TAINT_VALUE, TAINT_EFFECT)
                 .is_some(),
-            marked: self.marked(&pod, waiting),
-            owner: pod.metadata.controller().map(|owner| owner.name.clone()),
+            traits,
+            is_outdated: traits.owner == swimlet_client::Owner::DaemonSet
+                && self.is_outdated(&pod.metadata),
             volumes: volumes.collect(),
-            services: self.services_of(&pod.metadata),
+            services,
+            leaves_early: OnceCell::new(),
             obstacle: OnceCell::new(),
             name: pod.metadata.name,
         });

@@ -1,13 +1,19 @@
 //! What `impact` keeps of a pod, its controller, its volumes and its Services.
 
-use std::cell::OnceCell;
+use std::cell::{OnceCell, RefCell};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{NodeSelector, ServiceSpec, Toleration};
-use serde_json::json;
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use swimlet_client::{SliceKind, Traits};
+use swimlet_cluster::ServiceView;
+use swimlet_protocol::NodeName;
 
 use super::report::BlastRadius;
-use crate::objects::{Metadata, Node, Pod, TOLERATION_MIN_S, UNREACHABLE};
+use crate::objects::{Node, Object, Pod, TOLERATION_MIN_S, UNREACHABLE};
 
 /// An index into the snapshot's nodes.
 pub(super) type NodeId = usize;
@@ -65,23 +71,16 @@ pub(super) struct Replica {
     pub(super) names_its_node: bool,
     pub(super) evicted_after_s: Option<u64>,
     pub(super) tolerates_fence: bool,
-    pub(super) marked: Marked,
-    /// The name of its direct controller, such as one of a Deployment's ReplicaSets.
-    pub(super) owner: Option<String>,
+    pub(super) traits: Traits,
+    /// Whether its DaemonSet would delete it once it is not Ready.
+    pub(super) is_outdated: bool,
     /// `None` if one of its volumes could not be read.
     pub(super) volumes: Option<Vec<Rc<Volume>>>,
     pub(super) services: Vec<Rc<Service>>,
     /// Caches a search of all nodes. In one run, each node is part of only one failure.
     pub(super) obstacle: OnceCell<Option<Obstacle>>,
-}
-
-/// When swimlet marks a failed node's pod, by the aggregators' rule for replicas.
-#[derive(Clone, Copy)]
-pub(super) enum Marked {
-    WithNode,
-    Early,
-    /// Early, if its controller has a Ready pod on a node that survives.
-    IfReplicated,
+    /// Caches a search of its Services' endpoints.
+    pub(super) leaves_early: OnceCell<bool>,
 }
 
 /// Why no replacement can start elsewhere, even once the pod is gone.
@@ -105,6 +104,24 @@ pub(super) struct Service {
     /// The indexes of the webhooks that it serves.
     pub(super) webhooks: Vec<usize>,
     blast_radius: BlastRadius,
+    /// The target ports that only a pod with a port of that name serves.
+    named_ports: Vec<String>,
+    /// Its Ready pods, in place of its EndpointSlices; `None` if it does not follow their readiness.
+    endpoints: Option<RefCell<Arc<swimlet_client::Service>>>,
+}
+
+/// A Service as `impact` decodes it, and as the aggregators do.
+#[derive(Deserialize)]
+#[serde(try_from = "Value")]
+pub(super) struct ServiceObject(pub(super) Object<ServiceSpec>, ServiceView);
+
+impl TryFrom<Value> for ServiceObject {
+    type Error = serde_json::Error;
+
+    fn try_from(value: Value) -> Result<Self, Self::Error> {
+        let view = ServiceView::deserialize(&value)?;
+        Ok(Self(Object::deserialize(value)?, view))
+    }
 }
 
 /// The workload that a pod belongs to.
@@ -258,10 +275,35 @@ impl Service {
         self.is_headless && !self.publishes_unready
     }
 
-    pub(super) fn new(metadata: &Metadata, spec: ServiceSpec, webhooks: Vec<usize>) -> Self {
+    /// Records a Ready pod that it selects. All pods are assumed to have the same address families.
+    pub(super) fn add_endpoint(&self, pod: &Pod, host: &NodeName) {
+        if let Some(endpoints) = &self.endpoints {
+            let served = self.named_ports.iter().filter(|it| pod.spec.has_port(it));
+            let kind = SliceKind {
+                ports: served.cloned().collect(),
+                ..SliceKind::default()
+            };
+            Arc::make_mut(&mut endpoints.borrow_mut()).add_slice(kind, [(host.clone(), true)]);
+        }
+    }
+
+    pub(super) fn endpoints(&self) -> Option<Arc<swimlet_client::Service>> {
+        Some(Arc::clone(&self.endpoints.as_ref()?.borrow()))
+    }
+
+    pub(super) fn new(ServiceObject(object, view): ServiceObject, webhooks: Vec<usize>) -> Self {
+        let Object { metadata, spec, .. } = object;
+        let endpoints = swimlet_client::Service::new(&metadata.name, view.is_node_local());
+        let ports = spec.ports.iter().flatten();
+        let named_ports = ports.filter_map(|port| match port.target_port.as_ref()? {
+            IntOrString::String(name) => Some(name.clone()),
+            IntOrString::Int(_) => None,
+        });
         let serves_dns = spec.ports.iter().flatten().any(|port| port.port == 53);
         Self {
-            name: metadata.name.clone(),
+            name: metadata.name,
+            named_ports: named_ports.collect(),
+            endpoints: (view.follows_readiness()).then(|| RefCell::new(Arc::new(endpoints))),
             publishes_unready: spec.publish_not_ready_addresses == Some(true),
             is_headless: spec.cluster_ip.as_deref() == Some("None"),
             selector: spec.selector.into_iter().flatten().collect(),

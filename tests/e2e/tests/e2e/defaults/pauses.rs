@@ -94,6 +94,7 @@ async fn deploy(world: &World) {
     headless["spec"]["clusterIP"] = json!("None");
     let mut items = vec![rook, database, headless];
     items.extend(["stuck", "current"].map(|name| workload("DaemonSet", name, &workers)));
+    items.extend(["rook", "stuck", "current"].map(service));
     for worker in &workers {
         let name = format!("only-{worker}");
         items.extend([workload("Deployment", &name, &[worker]), service(&name)]);
@@ -196,7 +197,8 @@ async fn lasting_state(world: &World) -> BTreeMap<String, Value> {
         let facts = json!([pod.uid(), pod.metadata.deletion_timestamp, is_ready(&pod)]);
         state.insert(format!("Pod {}", pod.name_any()), facts);
     }
-    for slice in slices(world, "!=web").await {
+    // The unready pod of `stuck` joins its slice at any time.
+    for slice in slices(world, &format!(" notin (stuck,{})", REPLICATED.join(","))).await {
         // The generation also shows a change that was undone.
         let facts = json!([slice.metadata.generation, slice.endpoints]);
         state.insert(format!("EndpointSlice {}", slice.name_any()), facts);

@@ -1,4 +1,4 @@
-//! Checks the pod marker against the ground truth and the exemptions of `swimlet-checker`.
+//! Checks the pod controller against the ground truth and the exemptions of `swimlet-checker`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -63,8 +63,11 @@ impl Pods {
             history.was_live = checker.would_be_wrong(index);
             history.has_returned = is_pending && (history.has_returned || !has_failed);
             checker.set_pods_reverted(index, history.has_returned);
-            let is_due = has_failed && !cluster.paused && !node.on_hold && cluster.can_write;
-            if !is_due {
+            let (admitted_after, is_denied) = facts.pod_admission(NodeId(index as u32));
+            let may_write = !cluster.paused && !node.on_hold && cluster.can_write && !is_denied;
+            let is_due = has_failed && may_write;
+            // `Name::PodsFirst` checks when a Node may be marked before pods that a webhook holds.
+            if !is_due || !admitted_after.is_zero() {
                 history.excused_at = now;
             }
             let failed_for = now.since(history.excused_at);

@@ -1,10 +1,10 @@
 //! The invariants about pods.
 
-use swimlet_judge::ReadyStatus;
+use swimlet_judge::{ReadyStatus, Verdict};
 use swimlet_scenario::{Fault, Span, Target};
 use swimlet_sim::{FaultId, Invariants, Name, PodChange, PodWrite, Truth, What};
 
-use super::{FakeRun, HEALTHY, NODE, POWERED_OFF, at, crashed, record, violated};
+use super::{FakeRun, HEALTHY, NODE, POWERED_OFF, at, crashed, mark_event, record, violated};
 
 const FROZEN: Truth = Truth {
     frozen: true,
@@ -20,6 +20,7 @@ fn change(second: u64, write: PodWrite) -> PodChange {
         is_replica: true,
         write,
         node_status: ReadyStatus::True,
+        empties_service: false,
     }
 }
 
@@ -120,7 +121,7 @@ fn undoing_a_working_kubelets_revert_is_a_violation() {
 }
 
 #[test]
-fn only_a_replica_is_marked_before_its_node() {
+fn only_a_replica_is_marked_before_the_delay_ends() {
     for (node_status, expected) in [
         (ReadyStatus::True, &[Name::Delayed][..]),
         (ReadyStatus::Unknown, &[]),
@@ -132,6 +133,35 @@ fn only_a_replica_is_marked_before_its_node() {
             ..change(105, PodWrite::Mark)
         });
         assert_eq!(violated(&facts, &[]), expected);
+    }
+}
+
+#[test]
+fn a_first_step_that_empties_a_service_is_a_violation() {
+    let mut facts = crashed();
+    facts.pod_changes.push(PodChange {
+        empties_service: true,
+        ..change(105, PodWrite::Mark)
+    });
+    assert_eq!(violated(&facts, &[]), [Name::Spared]);
+}
+
+#[test]
+fn a_node_goes_before_its_pods_only_if_their_marks_fail_and_kubernetes_has_had_its_time() {
+    for (obstructed_at, grace, marked_at, is_wrong) in [
+        (None, 600, 146, true),
+        (Some(90), 600, 146, true),
+        (Some(141), 600, 146, false),
+        (Some(141), 50, 146, true),
+        (Some(141), 50, 165, false),
+    ] {
+        let mut facts = crashed();
+        (facts.now, facts.has_pending_pods) = (at(marked_at), true);
+        facts.pods_obstructed_at = obstructed_at.map(at);
+        facts.topology.in_tree_grace = Span::from_secs(grace);
+        let mark = record(marked_at, mark_event(Verdict::Unreachable, 101));
+        let found = violated(&facts, &[mark]).contains(&Name::PodsFirst);
+        assert_eq!(found, is_wrong, "{obstructed_at:?} {grace} {marked_at}");
     }
 }
 

@@ -1,7 +1,6 @@
 use serde_json::json;
 
 use super::*;
-use crate::writes::pods::mark::outage_of;
 
 fn node(patch: &serde_json::Value) -> NodeView {
     let mut value = json!({
@@ -176,7 +175,7 @@ fn swimlets_mark_is_distinguished_from_the_in_tree_controllers() {
     let condition = |reason: &str| {
         let patch = json!({"status": {"conditions": [
             {"type": "Ready", "status": "Unknown", "reason": reason}]}});
-        outage_of(&node(&patch)).is_some_and(|unknown| unknown.is_own_mark())
+        seen(&patch).ready.unwrap().ours
     };
     assert!(condition("NodeUnreachableFromPeers"));
     assert!(condition("KubeletUnresponsive"));

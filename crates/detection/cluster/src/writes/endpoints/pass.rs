@@ -2,31 +2,26 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use http::header::CONTENT_TYPE;
-use kube::api::{GetParams, ListParams, VersionMatch};
-use kube::core::Request;
-use serde::Deserialize;
-use serde::de::{DeserializeOwned, IgnoredAny};
+use kube::api::ListParams;
+use serde::de::IgnoredAny;
 use serde_json::Value;
+use swimlet_client::{ENDPOINT_REQUESTS_AT_ONCE, NODE_READ_AGE_MAX};
+use swimlet_judge::NodeRef;
 use tokio::time::Instant;
 
-use super::rules::{Action, MANAGED_BY_THE_CONTROLLER, Service, Slice};
+use super::rules::{Action, MANAGED_BY_THE_CONTROLLER};
 use crate::FIELD_MANAGER;
-use crate::connection::fault::{self, Fault};
+use crate::connection::fault::Fault;
+use crate::connection::requests;
+use crate::objects::service::{Service, Slice, slices_path};
 use crate::writes::context::MarkContext;
-use crate::writes::pods::{PodStats, mark};
-use swimlet_client::{ENDPOINT_REQUESTS_AT_ONCE, NODE_READ_AGE_MAX, Outage};
+use crate::writes::pods::calls;
 
-/// The timeout for one call.
-const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// The slices per response: at most 10 MB with the controller's default of 100 endpoints in each.
 const SLICES_PER_PAGE: u32 = 250;
-/// The pages per namespace: enough for the 5,000 Services that Kubernetes supports in one, with two
-/// address families. A namespace with more is logged, and left to the controller.
-const PAGES_MAX: usize = 40;
 
 /// How a pass ended.
 #[derive(Debug)]
@@ -42,7 +37,7 @@ pub(super) enum PassResult {
 /// One pass over the endpoints of one Node.
 pub(super) struct Pass<'a> {
     pub(super) context: &'a MarkContext,
-    pub(super) outage: &'a Outage,
+    pub(super) node: &'a NodeRef,
 }
 
 /// A Service that still sends traffic to the failed Node.
@@ -54,57 +49,17 @@ struct Affected {
     pods: BTreeMap<String, String>,
 }
 
-#[derive(Deserialize)]
-struct List<T> {
-    #[serde(default)]
-    metadata: ListMetadata,
-    items: Vec<T>,
-}
-
-#[derive(Default, Deserialize)]
-struct ListMetadata {
-    #[serde(default, rename = "continue")]
-    next_page: String,
-}
-
-/// A pod with the fields that are used.
-#[derive(Deserialize)]
-struct Pod {
-    metadata: PodMetadata,
-    #[serde(default)]
-    status: PodStatus,
-}
-
-#[derive(Deserialize)]
-struct PodMetadata {
-    namespace: String,
-    name: String,
-    uid: String,
-}
-
-#[derive(Default, Deserialize)]
-struct PodStatus {
-    #[serde(default)]
-    conditions: Vec<PodCondition>,
-}
-
-#[derive(Deserialize)]
-struct PodCondition {
-    #[serde(rename = "type")]
-    kind: String,
-    #[serde(default)]
-    status: String,
-}
-
 /// Returns whether this aggregator may patch the Node's endpoints right now.
-pub(super) fn may_mark(context: &MarkContext, outage: &Outage) -> bool {
-    context.query_pod_marks(|marks, now| marks.may_mark(now, outage))
+pub(super) fn may_mark(context: &MarkContext, node: &NodeRef) -> bool {
+    context.query_pods(|controller, now| controller.may_mark(now, node))
 }
 
 /// Returns whether a Node of this name exists, is not Unknown, and its pods are not being marked.
 fn is_up(context: &MarkContext, name: &str) -> bool {
     let node = name.parse().ok().and_then(|name| context.store.find(&name));
-    node.is_some_and(|node| context.pod_marks.lock().outage(&node).is_none())
+    node.is_some_and(|node| {
+        context.store.unknown(&node).is_none() && !context.pods.lock().is_marking(&node)
+    })
 }
 
 impl Pass<'_> {
@@ -129,11 +84,14 @@ impl Pass<'_> {
         if affected.is_empty() {
             return Ok(result);
         }
-        let stats = PodStats::default();
-        let reads = mark::Pass::of_aggregator(self.context, self.outage, &stats);
-        let Some(checked) = reads.still_failed().await? else {
+        let (checked, also) = (
+            Instant::now(),
+            self.context.pods.lock().also_read(self.node),
+        );
+        let live = calls::check(self.context, self.node, also).await?;
+        if !live.is_some_and(|live| self.context.pods.lock().is_confirmed(self.node, &live)) {
             return Ok(PassResult::Repeat);
-        };
+        }
         let mut services = stream::iter(affected)
             .map(|service| self.mark_service(service, checked))
             .buffer_unordered(ENDPOINT_REQUESTS_AT_ONCE);
@@ -149,22 +107,13 @@ impl Pass<'_> {
     }
 
     /// Returns the names of the Node's pods by namespace and UID. The list comes from the watch
-    /// cache, as the pod marker's does, so it does not show which pods are marked.
+    /// cache, so it may not show which pods are marked.
     async fn pods_by_namespace(&self) -> Result<BTreeMap<String, BTreeMap<String, String>>, Fault> {
-        let params = ListParams::default()
-            .fields(&format!(
-                "spec.nodeName={},status.phase!=Succeeded,status.phase!=Failed",
-                self.outage.node.name
-            ))
-            .at("0")
-            .matching(VersionMatch::NotOlderThan);
-        let pods: List<Pod> = self
-            .send(Request::new("/api/v1/pods").list(&params))
-            .await?;
+        let (client, selectors) = (&self.context.client, &self.context.selectors);
         let mut namespaces = BTreeMap::<_, BTreeMap<_, _>>::new();
-        for Pod { metadata: pod, .. } in pods.items {
-            let pods = namespaces.entry(pod.namespace).or_default();
-            pods.insert(pod.uid, pod.name);
+        for pod in calls::list(client, self.node, 0, selectors).await?.0 {
+            let pods = namespaces.entry(pod.name.namespace).or_default();
+            pods.insert(pod.source.uid, pod.name.name);
         }
         Ok(namespaces)
     }
@@ -200,43 +149,34 @@ impl Pass<'_> {
     /// Lists the controller's slices. The read is consistent, because a patch's precondition does
     /// not cover the Service's other slices.
     async fn slices(&self, namespace: &str) -> Result<Vec<Slice>, Fault> {
-        let request = Request::new(slices_path(namespace));
-        let mut params = ListParams::default()
-            .labels(MANAGED_BY_THE_CONTROLLER)
-            .limit(SLICES_PER_PAGE);
+        let params = ListParams::default().labels(MANAGED_BY_THE_CONTROLLER);
+        let (path, params) = (slices_path(namespace), params.limit(SLICES_PER_PAGE));
         let mut slices = Vec::new();
-        for _ in 0..PAGES_MAX {
-            let page: List<Slice> = self.send(request.list(&params)).await?;
-            slices.extend(page.items);
-            if page.metadata.next_page.is_empty() {
-                return Ok(slices);
-            }
-            params = params.continue_token(&page.metadata.next_page);
-        }
-        tracing::warn!(
-            namespace,
-            "too many EndpointSlices to mark; they wait for the controller manager"
-        );
-        Ok(Vec::new())
+        requests::for_each(&self.context.client, &path, params, |it| slices.push(it)).await?;
+        Ok(slices)
     }
 
     /// Marks one Service's endpoints, within [`NODE_READ_AGE_MAX`] of the live read of the Node at
     /// `checked`, and so also of the reads of their pods.
     async fn mark_service(&self, found: Affected, checked: Instant) -> Result<PassResult, Fault> {
         let may_write =
-            || checked.elapsed() <= NODE_READ_AGE_MAX && may_mark(self.context, self.outage);
+            || checked.elapsed() <= NODE_READ_AGE_MAX && may_mark(self.context, self.node);
         if !may_write() {
             return Ok(PassResult::Repeat);
         }
-        let (node, namespace, service) = (&self.outage.node, &found.namespace, &found.service);
-        let spec: Option<Service> = self.get(namespace, "services", service).await?;
+        let (node, namespace, service) = (self.node, &found.namespace, &found.service);
+        let (client, path) = (
+            &self.context.client,
+            format!("/api/v1/namespaces/{namespace}/services"),
+        );
+        let spec: Option<Service> = requests::get(client, &path, service).await?;
         if !spec.is_some_and(|spec| spec.allows_marking()) {
             return Ok(PassResult::Done);
         }
         let mut marked_pods = BTreeSet::new();
         for (uid, name) in &found.pods {
-            let pod: Option<Pod> = self.get(namespace, "pods", name).await?;
-            if pod.is_some_and(|pod| pod.metadata.uid == *uid && pod.is_marked()) {
+            let pod = calls::get(client, namespace, name).await?;
+            if pod.is_some_and(|pod| pod.uid() == uid && !pod.readiness().is_ready()) {
                 marked_pods.insert(uid.as_str());
             }
         }
@@ -250,7 +190,7 @@ impl Pass<'_> {
                 Action::Mark { .. } if !may_write() => return Ok(PassResult::Repeat),
                 Action::Mark { patch, endpoints } => {
                     self.patch(namespace, slice, &patch).await?;
-                    let marked = &self.context.pod_marks.endpoints.marked;
+                    let marked = &self.context.pods.endpoints.marked;
                     marked.fetch_add(endpoints as u64, Ordering::Relaxed);
                     tracing::info!(%node, namespace, service, endpoints, "marked endpoints not ready");
                 }
@@ -264,34 +204,12 @@ impl Pass<'_> {
         let request = http::Request::patch(format!("{path}/{name}?fieldManager={FIELD_MANAGER}"))
             .header(CONTENT_TYPE, "application/json-patch+json")
             .body(patch.to_string().into_bytes());
-        match self.send(request).await {
+        match requests::send(&self.context.client, request).await {
             Ok(IgnoredAny) => Ok(()),
             // The controller may have moved the endpoints to another slice.
             Err(Fault::NotFound) => Err(Fault::Conflict),
             Err(fault) => Err(fault),
         }
-    }
-
-    /// Reads an object of the core group live; `None` if it does not exist.
-    async fn get<T: DeserializeOwned>(
-        &self,
-        namespace: &str,
-        resource: &str,
-        name: &str,
-    ) -> Result<Option<T>, Fault> {
-        let request = Request::new(format!("/api/v1/namespaces/{namespace}/{resource}"));
-        match self.send(request.get(name, &GetParams::default())).await {
-            Err(Fault::NotFound) => Ok(None),
-            read => read.map(Some),
-        }
-    }
-
-    async fn send<T: DeserializeOwned>(
-        &self,
-        request: Result<http::Request<Vec<u8>>, impl ToString>,
-    ) -> Result<T, Fault> {
-        let request = request.map_err(|error| Fault::Unusable(error.to_string()))?;
-        fault::timed(CALL_TIMEOUT, self.context.client.request(request)).await
     }
 }
 
@@ -307,15 +225,4 @@ impl PassResult {
         };
         std::cmp::max_by_key(self, other, rank)
     }
-}
-
-impl Pod {
-    fn is_marked(&self) -> bool {
-        let mut conditions = self.status.conditions.iter();
-        conditions.any(|condition| condition.kind == "Ready" && condition.status == "False")
-    }
-}
-
-fn slices_path(namespace: &str) -> String {
-    format!("/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices")
 }

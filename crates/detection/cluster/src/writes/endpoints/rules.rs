@@ -1,84 +1,15 @@
 //! Which endpoints may be marked, and the patch that does it. No I/O.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use serde::Deserialize;
 use serde_json::{Value, json};
+
+use crate::objects::service::{Conditions, Service, Slice};
 
 /// Selects the slices that the EndpointSlice controller would restore. The slice of the `kubernetes`
 /// Service has no such label.
 pub(super) const MANAGED_BY_THE_CONTROLLER: &str =
     "endpointslice.kubernetes.io/managed-by=endpointslice-controller.k8s.io";
-
-/// A Service with the fields that are used.
-#[derive(Debug, Deserialize)]
-pub(super) struct Service {
-    spec: ServiceSpec,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct ServiceSpec {
-    #[serde(rename = "type")]
-    kind: String,
-    selector: BTreeMap<String, String>,
-    publish_not_ready_addresses: bool,
-    internal_traffic_policy: String,
-    external_traffic_policy: String,
-}
-
-/// An EndpointSlice with the fields that are used.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Slice {
-    pub(super) metadata: SliceMetadata,
-    address_type: String,
-    endpoints: Option<Vec<Endpoint>>,
-    ports: Option<Vec<Port>>,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct SliceMetadata {
-    pub(super) name: String,
-    resource_version: String,
-    deletion_timestamp: Option<String>,
-    #[serde(default)]
-    labels: SliceLabels,
-}
-
-#[derive(Debug, Default, Deserialize)]
-struct SliceLabels {
-    #[serde(rename = "kubernetes.io/service-name")]
-    service: Option<String>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct Endpoint {
-    conditions: Conditions,
-    node_name: String,
-    target_ref: Target,
-}
-
-/// A missing condition means true.
-#[derive(Debug, Default, Deserialize)]
-struct Conditions {
-    ready: Option<bool>,
-    serving: Option<bool>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Target {
-    uid: String,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Port {
-    name: String,
-}
 
 /// What to do with one slice.
 #[derive(Debug, PartialEq, Eq)]
@@ -95,25 +26,13 @@ impl Service {
     /// Returns whether its endpoints may be marked.
     pub(super) fn allows_marking(&self) -> bool {
         let spec = &self.spec;
-        // The controller leaves the old slices of other Services as they are, and would restore none.
-        let is_synced = !spec.selector.is_empty() && spec.kind != "ExternalName";
         // A node's endpoints are then the only ones for the traffic that arrives there.
-        let is_local =
-            spec.internal_traffic_policy == "Local" || spec.external_traffic_policy == "Local";
-        is_synced && !is_local && !spec.publish_not_ready_addresses
+        let is_local = self.is_node_local() || spec.external_traffic_policy == "Local";
+        self.follows_readiness() && !is_local
     }
 }
 
 impl Slice {
-    /// Returns the name of its Service; `None` if the controller ignores the slice.
-    pub(super) fn service(&self) -> Option<&str> {
-        let metadata = &self.metadata;
-        // An empty resourceVersion would be no precondition.
-        let counts = metadata.deletion_timestamp.is_none() && !metadata.resource_version.is_empty();
-        let service = metadata.labels.service.as_deref();
-        service.filter(|name| counts && !name.is_empty())
-    }
-
     /// Yields the index and the pod's UID of each endpoint that is ready or serving.
     pub(super) fn in_use(&self) -> impl Iterator<Item = (usize, &str)> {
         let endpoints = self.endpoints.iter().flatten().enumerate();
@@ -161,10 +80,6 @@ impl Slice {
         let endpoints = self.endpoints.iter().flatten();
         let ready = endpoints.filter(|endpoint| endpoint.conditions.ready != Some(false));
         ready.map(|endpoint| endpoint.node_name.as_str())
-    }
-
-    fn port_names(&self) -> impl Iterator<Item = &str> {
-        self.ports.iter().flatten().map(|port| port.name.as_str())
     }
 
     /// A JSON patch, because any other kind replaces the whole list and would drop unknown fields.

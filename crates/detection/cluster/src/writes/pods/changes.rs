@@ -7,14 +7,14 @@ use swimlet_judge::{NODES_MAX, NodeRef};
 use swimlet_protocol::lock;
 use tokio::time::Instant;
 
-/// At least one of a node's pods was patched.
+/// One of a node's pods was patched.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PodsChanged {
-    /// The node that runs them.
+    /// The node that runs it.
     pub node: NodeRef,
-    /// Their Ready condition now.
+    /// Its Ready condition now.
     pub are_ready: bool,
-    /// When the first of them was marked, or the last restored.
+    /// When the patch was stored.
     pub at: Instant,
 }
 

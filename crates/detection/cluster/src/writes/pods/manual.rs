@@ -1,29 +1,37 @@
 //! Marking pods with an operator's credentials, when no aggregator may.
 //!
-//! This runs the aggregator's own pass, with the same live read of the Node and the same
-//! preconditions on each patch. It needs no leader, ignores pauses and holds, and records no Events.
-//! The caller decides which Nodes have failed.
+//! It has the pod controller's live read of the Node and its preconditions on each patch. It needs no leader, ignores
+//! pauses and holds, and records no Events. The caller decides which Nodes have failed.
 
-use std::sync::atomic::Ordering;
+use std::future::pending;
 use std::time::Duration;
 
+use futures::future::join_all;
 use kube::Client;
-use swimlet_judge::NodeRef;
+use swimlet_client::{MarkReason, NODES_MAX, PODS_AT_ONCE, Pod, PodChange};
+use swimlet_judge::{NodeRef, ReadyStatus};
 
-use super::PodStats;
-use super::mark::{Pass, outage_of, ready_pods};
+use super::calls;
 use crate::connection::fault::Fault;
+use crate::objects::node::NodeView;
+use crate::objects::pod_selectors::PodSelectors;
 use crate::watches::list_watch::Collection;
-use swimlet_client::{NODE_READ_AGE_MAX, NODES_MAX, Outage, PassEnd};
 
+/// How often a Node's pods are listed while some change before their patch.
+const LISTS_MAX: usize = 4;
 /// Nodes per page: about 10 MB with their image lists.
 const PAGE: u16 = 250;
 /// The timeout for one page.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A Node that was `Ready=Unknown` when it was listed.
-#[derive(Clone, Debug)]
-pub struct UnknownNode(Outage);
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnknownNode {
+    node: NodeRef,
+    is_ours: bool,
+    /// The condition's `lastTransitionTime`, which tells one failure from the next.
+    transition: Option<i64>,
+}
 
 /// The result of marking one Node's pods.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,7 +53,7 @@ pub async fn unknown_nodes(client: &Client) -> Result<Vec<UnknownNode>, Fault> {
         let page = nodes.page(PAGE.into(), PAGE_TIMEOUT, token).await?;
         let views;
         (views, token) = page.into_parts();
-        unknown.extend(views.iter().filter_map(outage_of).map(UnknownNode));
+        unknown.extend(views.iter().filter_map(UnknownNode::of));
         if token.is_none() {
             return Ok(unknown);
         }
@@ -56,16 +64,25 @@ pub async fn unknown_nodes(client: &Client) -> Result<Vec<UnknownNode>, Fault> {
 }
 
 impl UnknownNode {
+    fn of(view: &NodeView) -> Option<Self> {
+        let ready = view.ready()?.ready();
+        (ready.status == ReadyStatus::Unknown).then_some(Self {
+            node: view.node_ref().ok()?,
+            is_ours: ready.ours,
+            transition: ready.transition,
+        })
+    }
+
     /// Returns the Node's name and UID.
     #[must_use]
     pub const fn node(&self) -> &NodeRef {
-        &self.0.node
+        &self.node
     }
 
     /// Returns whether swimlet set the condition.
     #[must_use]
     pub const fn is_ours(&self) -> bool {
-        self.0.is_own_mark()
+        self.is_ours
     }
 
     /// Counts the pods that [`Self::mark_pods`] would change.
@@ -73,34 +90,54 @@ impl UnknownNode {
     /// # Errors
     /// If the pods cannot be listed.
     pub async fn ready_pods(&self, client: &Client) -> Result<usize, Fault> {
-        let stats = PodStats::default();
-        Ok(ready_pods(client, &self.0, &stats).await?.len())
+        Ok(self.list(client, 0).await?.len())
     }
 
-    /// Sets the Node's pods to `Ready=False`, as long as the Node keeps the listed condition.
+    /// Sets the Node's pods to `Ready=False`, as long as the Node keeps the listed condition. Each patch may wait
+    /// for admission webhooks as long as the API server does.
     pub async fn mark_pods(&self, client: &Client) -> Outcome {
-        self.run_pass(client, NODE_READ_AGE_MAX).await
-    }
-
-    /// Like [`Self::mark_pods`], but the live read of the Node stays valid for `node_read_age_max`.
-    #[cfg(feature = "test-hooks")]
-    pub async fn mark_pods_within(&self, client: &Client, node_read_age_max: Duration) -> Outcome {
-        self.run_pass(client, node_read_age_max).await
-    }
-
-    async fn run_pass(&self, client: &Client, node_read_age_max: Duration) -> Outcome {
-        let stats = PodStats::default();
-        let pass = Pass {
-            client,
-            outage: &self.0,
-            stats: &stats,
-            aggregator: None,
-            node_read_age_max,
-        };
-        let ended = pass.run().await;
-        Outcome {
-            marked: stats.marked.load(Ordering::Relaxed),
-            complete: ended.map(|ended| matches!(ended, PassEnd::Done(_))),
+        let (mut marked, mut version, mut lists) = (0, 0, 1..LISTS_MAX);
+        loop {
+            let complete = self.mark_listed(client, &mut marked, &mut version).await;
+            if complete != Err(Fault::Conflict) || lists.next().is_none() {
+                return Outcome { marked, complete };
+            }
         }
+    }
+
+    async fn mark_listed(
+        &self,
+        client: &Client,
+        marked: &mut u64,
+        version: &mut u64,
+    ) -> Result<bool, Fault> {
+        let mut failed = None;
+        for pods in self.list(client, *version).await?.chunks(PODS_AT_ONCE) {
+            let live = calls::get_node(client, &self.node).await?;
+            if live.as_ref().and_then(Self::of).as_ref() != Some(self) {
+                return Ok(false);
+            }
+            let change = PodChange::Mark(MarkReason::NodeFailed);
+            let patches = pods
+                .iter()
+                .map(|pod| calls::patch(client, pod, change, pending()));
+            for result in join_all(patches).await {
+                match result {
+                    Ok(stored) => (*marked, *version) = (*marked + 1, stored.max(*version)),
+                    Err(Fault::NotFound) => {}
+                    Err(fault) if fault.retry_after().is_some() => return Err(fault),
+                    // Continue with the other pods.
+                    Err(fault) => failed = Some(fault),
+                }
+            }
+        }
+        failed.map_or(Ok(true), Err)
+    }
+
+    async fn list(&self, client: &Client, not_older_than: u64) -> Result<Vec<Pod>, Fault> {
+        let none = PodSelectors::default();
+        let (mut pods, _) = calls::list(client, &self.node, not_older_than, &none).await?;
+        pods.retain(|pod| pod.facts.readiness.is_ready());
+        Ok(pods)
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Every aggregator watches, so a failure costs no further request, and a new leader knows the pods
 //! from the start. While they are unknown, every Node's mark is delayed. That is safe, and the pod
-//! marker still marks replicas. Where every delay is long enough anyway, nothing is watched.
+//! controller still marks replicas. Where every delay is long enough anyway, nothing is watched.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -7,7 +7,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Api;
 use serde_json::json;
-use swimlet_judge::{NodeRef, NodeSeen, WriteOutcome};
+use swimlet_judge::{NodeRef, NodeSeen, ReadyStatus, WriteOutcome};
 
 use crate::Mode;
 use crate::connection::fault::{self, Fault};
@@ -118,7 +118,7 @@ fn stored(view: &NodeView) -> Option<Stored<'_>> {
     })
 }
 
-/// Logs a write, records its Event and passes the Node to the pod marker.
+/// Logs a write, and records its Events.
 fn record_outcome(context: &MarkContext, begun: &Begun, end: &WriteEnd) {
     let (node, episode) = (&begun.decision.node, begun.decision.episode);
     let name = node.name.as_str();
@@ -146,25 +146,30 @@ fn record_outcome(context: &MarkContext, begun: &Begun, end: &WriteEnd) {
                 episode,
                 "marked the node Ready=Unknown, reason {reason}: {message}",
             );
-            let transition = Some(unknown.transition_us);
-            (context.pod_marks).update(|marks, now| marks.node_marked(now, node, transition));
             let note = EventContent::marked(reason, message);
             context.events.node(node, note);
+            let before = begun.decision.evidence.ready.as_ref();
+            if before.is_some_and(|ready| ready.status == ReadyStatus::True) {
+                context.events.node(node, EventContent::not_ready(name));
+            }
         }
         WriteEnd::PodsOnly(mode) => record_pods_only(context, begun, *mode),
         WriteEnd::NotWritten(_) | WriteEnd::Fault(_) => {}
     }
 }
 
-/// Like [`record_outcome`], for a decision whose Node must wait.
+/// Like [`record_outcome`], for the first step.
 fn record_pods_only(context: &MarkContext, begun: &Begun, mode: Mode) {
     let decision = &begun.decision;
     let (node, episode) = (decision.node.name.as_str(), decision.episode);
-    let left = decision.node_mark_in.unwrap_or_default().as_secs_f64();
-    let message = format!(
-        "{} The Node is marked in {left:.0} s unless it recovers.",
-        decision.summary()
-    );
+    let left = decision.node_mark_in.unwrap_or_default();
+    let message = match left.as_secs_f64() {
+        0.0 => format!("{} Its other pods and the Node follow.", decision.summary()),
+        left => format!(
+            "{} The Node is marked in {left:.0} s unless it recovers.",
+            decision.summary()
+        ),
+    };
     let note = match mode {
         Mode::Observe => {
             tracing::info!(
@@ -180,11 +185,11 @@ fn record_pods_only(context: &MarkContext, begun: &Begun, mode: Mode) {
                 episode,
                 "marking the node's replicas NotReady: {message}"
             );
-            // Read under the lock, so that a later withdrawal finds the outage.
-            (context.pod_marks)
-                .update(|marks, now| marks.pods_only(now, decision, begun.is_withdrawn()));
             EventContent::pods_only(&message)
         }
     };
-    context.events.node(&decision.node, note);
+    // Without a delay, the Node's own Event follows at once.
+    if !left.is_zero() {
+        context.events.node(&decision.node, note);
+    }
 }

@@ -8,6 +8,7 @@ use crate::constants::{
     DAMPING_FROM, DAMPING_POWER_MAX, DAMPING_WINDOW, DECIDE_ANEW_AFTER, WRITE_OUTCOME_WITHIN,
 };
 use crate::interface::input::WriteOutcome;
+use crate::interface::pods::PodReport;
 use crate::interface::verdict::Verdict;
 
 /// The number of past episodes at which flap damping reaches its maximum.
@@ -27,6 +28,8 @@ pub(crate) struct Write {
     pub(crate) verdict: Verdict,
     /// When the decision's evidence began.
     pub(crate) began: Moment,
+    /// The fingerprint of the node's Lease in that evidence.
+    pub(crate) lease: Option<u64>,
     /// When the decision was made or withdrawn, or its outcome arrived.
     pub(crate) at: Moment,
     pub(crate) state: WriteState,
@@ -61,6 +64,22 @@ pub(crate) struct PodMark {
     pub(crate) is_enforced: bool,
     /// Whether nothing has forbidden the decision since. Only then may further pods be marked.
     pub(crate) is_current: bool,
+    pub(crate) progress: Progress,
+    /// When a call of the second step was first sent in vain.
+    pub(crate) stuck_since: Option<Moment>,
+    /// Whether a disruption has ended such a wait. Only the first does, or frequent ones would prevent the Node's mark.
+    has_retried: bool,
+}
+
+/// Which of a node's pods are marked before its Node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Progress {
+    Replicas,
+    /// The Node has passed its gate, and waits only for the pods.
+    MarkingAll {
+        since: Moment,
+    },
+    AllMarked,
 }
 
 impl Marks {
@@ -78,6 +97,7 @@ impl Marks {
             episode: 0,
             verdict: verdict.unwrap_or(Verdict::Unreachable),
             began: now,
+            lease: None,
             at: now,
             state: Shown,
         };
@@ -111,12 +131,20 @@ impl Marks {
             WriteOutcome::PodsOnly | WriteOutcome::WouldMarkPods => {
                 let earlier = self.pods.map(|mark| mark.since);
                 let settling_since = self.pods.and_then(|mark| mark.settling_since);
+                let stuck_since = self.pods.and_then(|mark| mark.stuck_since);
+                let has_retried = self.pods.is_some_and(|mark| mark.has_retried);
+                // A second step that is not finished must pass the Node's gate again.
+                let progress = self.pods.map(|mark| mark.progress);
+                let progress = progress.filter(|it| *it == Progress::AllMarked);
                 self.pods = self.write.take().map(|decision| PodMark {
                     decision,
                     since: earlier.map_or(decision.began, |since| since.min(decision.began)),
                     settling_since,
                     is_enforced,
                     is_current,
+                    progress: progress.unwrap_or(Progress::Replicas),
+                    stuck_since,
+                    has_retried,
                 });
             }
             WriteOutcome::Written | WriteOutcome::WouldWrite => {
@@ -178,12 +206,40 @@ impl Marks {
     pub(crate) fn stop_marking_pods(&mut self) {
         if let Some(mark) = &mut self.pods {
             mark.is_current = false;
+            // Whatever forbids it may also have made the calls fail, so the pods get another try.
+            if !mark.has_retried && mark.stuck_since.take().is_some() {
+                mark.has_retried = true;
+            }
         }
     }
 
     pub(crate) fn await_settling(&mut self, now: Moment) {
         if let Some(mark) = &mut self.pods {
             mark.settling_since.get_or_insert(now);
+        }
+    }
+
+    /// Begins the second step, after a fresh read of the Lease has shown this fingerprint.
+    pub(crate) const fn mark_all_pods(&mut self, now: Moment, lease: Option<u64>) {
+        if let Some(mark) = &mut self.pods {
+            mark.progress = Progress::MarkingAll { since: now };
+            mark.decision.lease = lease;
+        }
+    }
+
+    pub(crate) fn record_pod_report(&mut self, now: Moment, report: PodReport) {
+        let Some(mark) = &mut self.pods else {
+            return;
+        };
+        match (report, mark.progress) {
+            (PodReport::Reverted, _) => mark.progress = Progress::Replicas,
+            (PodReport::AllMarked, Progress::MarkingAll { .. }) => {
+                mark.progress = Progress::AllMarked;
+            }
+            (PodReport::Stuck { age }, Progress::MarkingAll { since }) if mark.is_current => {
+                mark.stuck_since.get_or_insert(now.before(age).max(since));
+            }
+            _ => {}
         }
     }
 
@@ -228,6 +284,12 @@ impl Marks {
     /// Whether the pods are marked on a decision that still holds.
     pub(crate) fn is_marking_pods(&self) -> bool {
         self.pods.is_some_and(|mark| mark.is_current)
+    }
+
+    /// Whether the second step is marking them.
+    pub(crate) fn is_marking_all_pods(&self) -> bool {
+        let is_marking_all = |mark: PodMark| matches!(mark.progress, Progress::MarkingAll { .. });
+        self.is_marking_pods() && self.pods.is_some_and(is_marking_all)
     }
 
     /// Whether a decision has yet to show on the Node, or to end.

@@ -2,8 +2,8 @@
 
 use swimlet_protocol::Moment;
 
-use crate::constants::{RESTORE_AFTER, RESTORE_WITHIN, ROUND_INTERVAL};
-use crate::interface::output::PodOrder;
+use crate::constants::{RESTORE_AFTER, RESTORE_WITHIN, RESTORED_WATCHED_FOR, ROUND_INTERVAL};
+use crate::interface::pods::PodOrder;
 
 /// How far the restore of a node's replicas has come.
 ///
@@ -11,17 +11,19 @@ use crate::interface::output::PodOrder;
 /// the agent a probe of its own, which only a running agent can answer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Restore {
-    /// This leader has marked no replica.
+    /// No replica is marked.
     #[default]
     NotNeeded,
     /// Its agent has restarted or its machine was off, so only its kubelet knows which pods run.
     Forbidden,
-    /// Replicas are marked, and the host is not back.
+    /// Replicas may be marked, and the host is not back.
     AwaitsHost,
     /// The host seems to be back since `since`.
     AwaitsAnswer { since: Moment, probed_at: Moment },
     /// The agent has answered a probe from after its return.
     Answered { at: Moment },
+    /// Pods were restored. Their kubelet's first report may yet show that one has failed meanwhile.
+    Restored { at: Moment },
 }
 
 impl Restore {
@@ -31,9 +33,15 @@ impl Restore {
         }
     }
 
+    pub(crate) const fn record_restore(&mut self, now: Moment) {
+        if matches!(self, Self::Answered { .. } | Self::Restored { .. }) {
+            *self = Self::Restored { at: now };
+        }
+    }
+
     /// Requires another answer, because the host may have failed again.
     pub(crate) const fn void_answer(&mut self) {
-        if matches!(self, Self::AwaitsAnswer { .. } | Self::Answered { .. }) {
+        if !matches!(self, Self::NotNeeded | Self::Forbidden) {
             *self = Self::AwaitsHost;
         }
     }
@@ -52,6 +60,7 @@ impl Restore {
             {
                 Self::NotNeeded
             }
+            Self::Restored { at } if now.since(at) > RESTORED_WATCHED_FOR => Self::NotNeeded,
             Self::AwaitsAnswer { since, .. } if verified_at >= Some(since) => {
                 Self::Answered { at: now }
             }
@@ -77,7 +86,9 @@ impl Restore {
     pub(crate) fn order(self, now: Moment) -> PodOrder {
         match self {
             Self::NotNeeded | Self::Forbidden => PodOrder::Leave,
-            Self::Answered { .. } if !self.is_imminent(now) => PodOrder::Restore,
+            Self::Answered { .. } | Self::Restored { .. } if !self.is_imminent(now) => {
+                PodOrder::Restore
+            }
             _ => PodOrder::Wait,
         }
     }

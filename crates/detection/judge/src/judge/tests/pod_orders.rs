@@ -14,7 +14,7 @@ fn order(scene: &Scene) -> PodOrder {
 }
 
 fn marks_pods(scene: &Scene) -> bool {
-    order(scene) == PodOrder::Mark
+    order(scene).marks()
 }
 
 #[test]
@@ -81,15 +81,24 @@ fn an_order_that_the_outbox_dropped_is_sent_again() {
     scene.order_pods();
     scene.outputs();
     scene.order_pods();
-    let (node, order) = (scene.node().seen.node.clone(), PodOrder::Mark);
-    assert_eq!(scene.outputs(), [Output::Pods { node, order }]);
+    let outputs = scene.outputs();
+    assert!(
+        matches!(
+            outputs[..],
+            [Output::Pods {
+                order: PodOrder::MarkReplicas,
+                ..
+            }]
+        ),
+        "{outputs:?}"
+    );
 }
 
-/// A replica is marked early only if its workload has another on a host that is not listed.
+/// A replica is marked early only if its Services have another endpoint on a host that is not listed.
 #[test]
 fn the_open_cases_include_suspects_and_nodes_whose_kubelet_has_failed() {
     let mut scene = crash();
-    scene.peer(1).pod_order = PodOrder::Mark;
+    scene.peer(1).pod_order = PodOrder::MarkReplicas;
     scene.judge.report_open_cases();
     let names = [scene.node().name().clone(), scene.peer(1).name().clone()];
     assert_eq!(scene.outputs(), [Output::OpenCases(names.into())]);

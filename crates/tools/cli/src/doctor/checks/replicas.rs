@@ -5,7 +5,7 @@ use crate::doctor::facts::Facts;
 
 const NAME: &str = "replicas";
 
-/// Returns no check for a release that does not read workloads.
+/// Returns no check for a release that has no replicas.
 pub(super) fn check(facts: &Facts) -> Option<Check> {
     let access = facts.workload_access.as_ref()?;
     Some(match access.missing_rights.as_deref() {
@@ -13,8 +13,8 @@ pub(super) fn check(facts: &Facts) -> Option<Check> {
         Some([]) => Check::ok(NAME, "the aggregators may read which pods are replicas"),
         Some(missing) => {
             let reason = format!(
-                "the aggregators are not allowed to: {}. The replicas of such workloads stay in \
-                 their Services until their Node is marked",
+                "the aggregators are not allowed to: {}. A failed node's pods may then \
+                 stay in their Services until the second step, which marks its Node",
                 missing.join("; ")
             );
             Check::warning(NAME, reason).next(facts.apply_command())

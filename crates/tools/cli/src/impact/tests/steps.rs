@@ -20,9 +20,6 @@ async fn only_a_replica_leaves_its_service_before_the_nodes_mark() {
     assert_eq!(mock.new_requests("a1").await, [Timed(50), Timed(3)]);
     let claim = json!([{ "persistentVolumeClaim": { "claimName": "data" } }]);
     let gate = json!([{ "conditionType": "example.com/registered" }]);
-    let newer = json!({ "namespace": "ns", "labels": { "app": "web", "pod-template-hash": "77c4" },
-        "ownerReferences": [{ "apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web-77c4",
-            "controller": true }] });
     let waits = json!({ "swimlet.dev/wait-for-node": "true" });
     for (path, value) in [
         ("pods.0.spec.volumes", claim),
@@ -32,12 +29,22 @@ async fn only_a_replica_leaves_its_service_before_the_nodes_mark() {
         ("pods.0.metadata.ownerReferences", json!([])),
         ("pods.2.spec.nodeName", json!("a1")),
         ("pods.2.status.conditions.0.status", json!("False")),
-        ("pods.2.metadata", newer),
+        ("pods.2.metadata.labels.app", json!("standby")),
+        (
+            "pods.0.spec.priorityClassName",
+            json!("system-node-critical"),
+        ),
+        ("services.0.spec.internalTrafficPolicy", json!("Local")),
+        ("nodes.0.spec.unschedulable", json!(true)),
+        (
+            "nodes.0.spec.taints",
+            json!([{ "key": "karpenter.sh/disrupted", "effect": "NoSchedule" }]),
+        ),
         (
             "status.settings.wait-for-node-selectors.value",
             json!("app=web"),
         ),
-        ("workloads.missing_rights", json!(["get replicasets.apps"])),
+        ("workloads.missing_rights", json!(["list services"])),
     ] {
         let [_, swimlet] = mock.with(path, value).new_requests("a1").await;
         assert_eq!(swimlet, Timed(40), "{path}");
@@ -50,7 +57,37 @@ async fn only_a_replica_leaves_its_service_before_the_nodes_mark() {
 }
 
 #[tokio::test]
-async fn a_daemon_sets_pod_leaves_early_only_if_it_is_up_to_date() {
+async fn a_pod_leaves_early_if_each_of_its_services_keeps_an_endpoint_for_each_port() {
+    let other_workload = spread("ReplicaSet").with("pods.2", pod("StatefulSet", "web", "b1"));
+    assert_eq!(other_workload.new_requests("a1").await[1], Timed(3));
+
+    let leader = object("leader", json!({ "selector": { "role": "leader" } }));
+    let mock = spread("ReplicaSet").with("services.+", leader);
+    let mock = mock.with("pods.0.metadata.labels.role", "leader");
+    assert_eq!(mock.new_requests("a1").await[1], Timed(40));
+    let published = mock.with("services.1.spec.publishNotReadyAddresses", true);
+    assert_eq!(published.new_requests("a1").await[1], Timed(3));
+
+    let ports = [json!({ "port": 80, "targetPort": "http" })];
+    let containers = [json!({ "ports": [{ "name": "http" }] })];
+    let mock = spread("ReplicaSet").with("services.0.spec.ports", ports);
+    let mock = mock.with("pods.0.spec.containers", &containers);
+    assert_eq!(mock.new_requests("a1").await[1], Timed(40));
+    let both = mock.with("pods.2.spec.containers", &containers);
+    assert_eq!(both.new_requests("a1").await[1], Timed(3));
+}
+
+#[tokio::test]
+async fn an_endpoint_in_the_failed_zone_spares_no_pod() {
+    for (node, seconds) in [("b1", 10), ("a2", 40)] {
+        let mock = spread("ReplicaSet").with("pods.2.spec.nodeName", node);
+        let report = mock.report(Scope::Zone("a".into())).await.unwrap();
+        assert_eq!(report.new_requests[0].steps.outages.swimlet, Timed(seconds));
+    }
+}
+
+#[tokio::test]
+async fn a_daemon_sets_pod_waits_only_if_its_controller_would_delete_it() {
     let set = json!({
         "metadata": { "namespace": "ns", "name": "web",
             "annotations": { "deprecated.daemonset.template.generation": "2" } },
@@ -61,6 +98,9 @@ async fn a_daemon_sets_pod_leaves_early_only_if_it_is_up_to_date() {
         let mock = mock.with("pods.0.metadata.labels.pod-template-generation", generation);
         assert_eq!(mock.new_requests("a1").await[1], Timed(seconds));
     }
+    let manual = mock.with("daemonsets.0.spec.updateStrategy.type", "OnDelete");
+    let cordoned = manual.with("nodes.0.spec.unschedulable", true);
+    assert_eq!(cordoned.new_requests("a1").await[1], Timed(3));
 }
 
 #[tokio::test]

@@ -1,0 +1,70 @@
+//! Requests whose responses are decoded into swimlet's own slim types.
+
+use kube::Client;
+use kube::api::{GetParams, ListParams};
+use kube::core::Request;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use swimlet_client::CALL_TIMEOUT;
+
+use super::fault::{self, Fault};
+
+/// The pages of one list. With 50 slices in each, that is twice the 5,000 Services that a namespace may have.
+const PAGES_MAX: usize = 200;
+
+/// One page of a list.
+#[derive(Deserialize)]
+pub(crate) struct List<T> {
+    #[serde(default)]
+    pub(crate) metadata: ListMetadata,
+    pub(crate) items: Vec<T>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct ListMetadata {
+    pub(crate) resource_version: String,
+    #[serde(rename = "continue")]
+    next_page: String,
+}
+
+/// Sends a request with the timeout [`CALL_TIMEOUT`].
+pub(crate) async fn send<T: DeserializeOwned>(
+    client: &Client,
+    request: Result<http::Request<Vec<u8>>, impl ToString>,
+) -> Result<T, Fault> {
+    let request = request.map_err(|error| Fault::Unusable(error.to_string()))?;
+    fault::timed(CALL_TIMEOUT, client.request(request)).await
+}
+
+/// Reads an object of the collection at `path` live. `None` means that it does not exist, or its CRD does not.
+pub(crate) async fn get<T: DeserializeOwned>(
+    client: &Client,
+    path: &str,
+    name: &str,
+) -> Result<Option<T>, Fault> {
+    match send(client, Request::new(path).get(name, &GetParams::default())).await {
+        Err(Fault::NotFound) => Ok(None),
+        read => read.map(Some),
+    }
+}
+
+/// Lists the collection at `path` consistently, and holds only one page at a time.
+pub(crate) async fn for_each<T: DeserializeOwned>(
+    client: &Client,
+    path: &str,
+    mut params: ListParams,
+    mut visit: impl FnMut(T),
+) -> Result<(), Fault> {
+    for _ in 0..PAGES_MAX {
+        let page: List<T> = send(client, Request::new(path).list(&params)).await?;
+        page.items.into_iter().for_each(&mut visit);
+        if page.metadata.next_page.is_empty() {
+            return Ok(());
+        }
+        params = params.continue_token(&page.metadata.next_page);
+    }
+    Err(Fault::Unusable(format!(
+        "{path} has more than {PAGES_MAX} pages"
+    )))
+}
