@@ -250,8 +250,9 @@ impl EventContent {
             reason: "NodeNotReady",
             action: "MarkPodNotReady",
             note: format!("swimlet marked the pod NotReady, because its node {node} {why}"),
-            dedup_key: why.to_owned(),
-            sends_max: 1,
+            dedup_key: String::new(),
+            // Each mark is a change that the pod's owner may have to explain.
+            sends_max: u32::MAX,
         }
     }
 

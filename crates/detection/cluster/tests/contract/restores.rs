@@ -13,7 +13,7 @@ use swimlet_policy::{NodeFence, NodeFenceSpec};
 
 use crate::server::Server;
 use crate::support::{
-    Setup, leaves_early, objects, our_requests, reached, read, request_to, value,
+    Setup, events, leaves_early, objects, our_requests, reached, read, request_to, value,
 };
 
 impl Setup {
@@ -83,6 +83,16 @@ pub(crate) async fn a_healthy_pod_gets_its_former_condition(server: Server) {
     );
     assert_eq!(setup.ready("failing").await, "False");
     assert_eq!(setup.report().await, PodReport::Restored);
+
+    setup.kube.order("a", PodOrder::MarkReplicas);
+    until("each mark has its Event", async || {
+        let events = events(&setup.client).await.into_iter();
+        events
+            .filter(|it| it["involvedObject"]["name"] == "web")
+            .count()
+            == 2
+    })
+    .await;
 }
 
 pub(crate) async fn a_restore_is_repeated_after_a_server_error(server: Server) {
