@@ -9,8 +9,9 @@ use swimlet_client::CALL_TIMEOUT;
 
 use super::fault::{self, Fault};
 
-/// The pages of one list. With 50 slices in each, that is twice the 5,000 Services that a namespace may have.
-const PAGES_MAX: usize = 200;
+/// The pages of one list. With 20 slices in each, that is 150,000 pods in two address families and half-full slices,
+/// three times over.
+const PAGES_MAX: usize = 1_000;
 
 /// One page of a list.
 #[derive(Deserialize)]

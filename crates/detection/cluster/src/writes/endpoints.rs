@@ -9,7 +9,7 @@
 //! (`EndpointSliceTracker::ShouldSync`), even if it never saw the pod change. Without a controller
 //! the endpoint stays out, so a Service's last one is never taken.
 //!
-//! Nothing is watched, and a worker's failure causes no request.
+//! It watches nothing, and makes no request for a worker's failure.
 
 mod pass;
 mod rules;
@@ -50,7 +50,7 @@ pub fn needed_permissions() -> Vec<Access> {
         name: None,
     };
     vec![
-        access("get", "", "services"),
+        access("list", "", "services"),
         access("list", "discovery.k8s.io", "endpointslices"),
         access("patch", "discovery.k8s.io", "endpointslices"),
     ]

@@ -224,8 +224,10 @@ async fn a_slice_of_1000_endpoints_is_confined_and_can_be_marked() {
     web["endpoints"] = change_at(&web, 999, &on_a)["endpoints"].take();
     create(&admin, &web).await;
     // These sort first, so that the slice is on the second page of the list.
-    for index in 0..250 {
-        create(&admin, &slice(&format!("other-{index}"), 1)).await;
+    for index in 0..20 {
+        let mut other = slice("web", 1);
+        other["metadata"]["name"] = json!(format!("other-{index}"));
+        create(&admin, &other).await;
     }
 
     let ours = clients(&cluster).await;

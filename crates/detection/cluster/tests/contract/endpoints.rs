@@ -179,6 +179,9 @@ pub(crate) async fn only_the_conditions_of_a_marked_pods_endpoint_change(server:
     let stored = json!(cluster.slices().get("web").await.unwrap());
     assert_eq!(stored["endpoints"], slice["endpoints"]);
     assert!(our_requests(&cluster.server, SLICES, "", Verb::Watch).is_empty());
+    for list in our_requests(&cluster.server, SLICES, "", Verb::List) {
+        assert!(list.query.contains("name+in+%28web%29"), "{}", list.query);
+    }
 }
 
 pub(crate) async fn services_that_must_keep_the_endpoint_are_skipped(server: Server) {

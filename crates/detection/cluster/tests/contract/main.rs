@@ -22,6 +22,7 @@ mod leases;
 mod long_waits;
 mod mark_delay;
 mod marking;
+mod memory;
 mod mode_switch;
 mod node_requests;
 mod node_watch;
@@ -52,6 +53,10 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Mutex;
 
 use self::server::Server;
+
+/// The aggregator's allocator, for the cases that measure memory.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The real control plane. Cases use it one at a time, and `main` stops it.
 static REAL: Mutex<Option<ControlPlane>> = Mutex::const_new(None);
@@ -284,7 +289,20 @@ const FAKE_ONLY_CASES: &[Case] = cases! {
     }
 };
 
+/// Cases that take much CPU time, and print figures.
+const MEASUREMENTS: &[Case] = cases! {
+    memory {
+        one_service,
+        thirty_services,
+        ten_thousand_services,
+    }
+};
+
 fn main() -> ExitCode {
+    if let Ok(task) = std::env::var(memory::LEADER) {
+        runtime().unwrap().block_on(memory::lead(&task));
+        return ExitCode::SUCCESS;
+    }
     let mut arguments = Arguments::from_args();
     // The cases mostly wait, so more of them run at once than a small machine has cores.
     arguments.test_threads.get_or_insert(16);
@@ -301,6 +319,10 @@ fn main() -> ExitCode {
         for &case in CASES.iter().chain(FAKE_ONLY_CASES) {
             let name = format!("fake_api::{}", case.name);
             trials.push(Trial::test(name, move || on_the_fake_server(case)));
+        }
+        for &case in MEASUREMENTS {
+            let trial = Trial::test(case.name, move || on_the_fake_server(case));
+            trials.push(trial.with_ignored_flag(true));
         }
     }
     let conclusion = libtest_mimic::run(&arguments, trials);

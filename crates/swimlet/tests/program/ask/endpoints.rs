@@ -28,11 +28,13 @@ async fn leader_after_a_failure(test: u8, flags: &[&str]) -> Place {
             .unwrap();
         make_pod(&client, name, name, Some("True")).await;
         let pods = Api::<Pod>::default_namespaced(client.clone());
+        let label = Patch::Merge(json!({"metadata": {"labels": {"app": "web"}}}));
+        let pod = pods.patch(name, &PatchParams::default(), &label).await;
         endpoints.push(json!({
             "addresses": [format!("10.1.0.{}", endpoints.len() + 1)],
             "conditions": {"ready": true, "serving": true},
             "nodeName": name,
-            "targetRef": {"uid": pods.get(name).await.unwrap().uid()},
+            "targetRef": {"uid": pod.unwrap().uid()},
         }));
     }
     let service = json!({"metadata": {"name": "web"}, "spec": {"selector": {"app": "web"}}});

@@ -5,10 +5,9 @@ use std::sync::atomic::Ordering;
 
 use futures::{StreamExt, stream};
 use http::header::CONTENT_TYPE;
-use kube::api::ListParams;
 use serde::de::IgnoredAny;
 use serde_json::Value;
-use swimlet_client::{ENDPOINT_REQUESTS_AT_ONCE, NODE_READ_AGE_MAX};
+use swimlet_client::{ENDPOINT_REQUESTS_AT_ONCE, NODE_READ_AGE_MAX, Pod};
 use swimlet_judge::NodeRef;
 use tokio::time::Instant;
 
@@ -19,9 +18,7 @@ use crate::connection::requests;
 use crate::objects::service::{Service, Slice, slices_path};
 use crate::writes::context::MarkContext;
 use crate::writes::pods::calls;
-
-/// The slices per response: at most 10 MB with the controller's default of 100 endpoints in each.
-const SLICES_PER_PAGE: u32 = 250;
+use crate::writes::pods::services::{SERVICES_PER_LIST, for_each_slice, list_services, slices_of};
 
 /// How a pass ended.
 #[derive(Debug)]
@@ -52,14 +49,6 @@ struct Affected {
 /// Returns whether this aggregator may patch the Node's endpoints right now.
 pub(super) fn may_mark(context: &MarkContext, node: &NodeRef) -> bool {
     context.query_pods(|controller, now| controller.may_mark(now, node))
-}
-
-/// Returns whether a Node of this name exists, is not Unknown, and its pods are not being marked.
-fn is_up(context: &MarkContext, name: &str) -> bool {
-    let node = name.parse().ok().and_then(|name| context.store.find(&name));
-    node.is_some_and(|node| {
-        context.store.unknown(&node).is_none() && !context.pods.lock().is_marking(&node)
-    })
 }
 
 impl Pass<'_> {
@@ -106,54 +95,66 @@ impl Pass<'_> {
         Ok(result)
     }
 
-    /// Returns the names of the Node's pods by namespace and UID. The list comes from the watch
-    /// cache, so it may not show which pods are marked.
-    async fn pods_by_namespace(&self) -> Result<BTreeMap<String, BTreeMap<String, String>>, Fault> {
+    /// Returns the Node's pods by namespace. The list comes from the watch cache, so it may not
+    /// show which pods are marked.
+    async fn pods_by_namespace(&self) -> Result<BTreeMap<String, Vec<Pod>>, Fault> {
         let (client, selectors) = (&self.context.client, &self.context.selectors);
-        let mut namespaces = BTreeMap::<_, BTreeMap<_, _>>::new();
+        let mut namespaces = BTreeMap::<_, Vec<_>>::new();
         for pod in calls::list(client, self.node, 0, selectors).await?.0 {
-            let pods = namespaces.entry(pod.name.namespace).or_default();
-            pods.insert(pod.source.uid, pod.name.name);
+            let pods = namespaces.entry(pod.name.namespace.clone()).or_default();
+            pods.push(pod);
         }
         Ok(namespaces)
     }
 
-    /// Returns the namespace's Services in which one of `pods` is ready or serving.
-    async fn affected_in(
-        &self,
-        namespace: String,
-        pods: BTreeMap<String, String>,
-    ) -> Result<Vec<Affected>, Fault> {
-        let mut services = BTreeMap::<String, Vec<Slice>>::new();
-        for slice in self.slices(&namespace).await? {
-            if let Some(service) = slice.service() {
-                services.entry(service.to_owned()).or_default().push(slice);
-            }
-        }
-        let affected = services.into_iter().filter_map(|(service, slices)| {
-            let pods: BTreeMap<_, _> = slices
-                .iter()
-                .flat_map(Slice::in_use)
-                .filter_map(|(_, uid)| Some((uid.to_owned(), pods.get(uid)?.clone())))
-                .collect();
-            (!pods.is_empty()).then(|| Affected {
+    /// Returns the namespace's Services that allow marking, and in which one of `pods` is ready or
+    /// serving. The reads are not shared with the pod controller's, because a patch's precondition
+    /// does not cover the Service's other slices.
+    async fn affected_in(&self, namespace: String, pods: Vec<Pod>) -> Result<Vec<Affected>, Fault> {
+        let mut services = list_services(self.context, &namespace).await?;
+        services.retain(|it| {
+            it.allows_marking() && pods.iter().any(|pod| it.selects(&pod.source.labels))
+        });
+        let names = BTreeMap::from_iter(pods.iter().map(|it| (&*it.source.uid, &it.name.name)));
+        let mut affected = Vec::new();
+        for batch in services.chunks(SERVICES_PER_LIST) {
+            let selector = slices_of(batch.iter().map(Service::name));
+            let selector = format!("{MANAGED_BY_THE_CONTROLLER},{selector}");
+            let mut found = BTreeMap::<String, (Vec<_>, BTreeMap<_, _>)>::new();
+            let add = |mut slice: Slice| {
+                let Some(service) = slice.service() else {
+                    return;
+                };
+                let (slices, pods) = found.entry(service.to_owned()).or_default();
+                let name = |uid: &str| Some((uid.to_owned(), (*names.get(uid)?).clone()));
+                let own = Vec::from_iter(slice.in_use().filter_map(|(_, uid)| name(uid)));
+                if own.is_empty() {
+                    slice.keep_one_ready(|name| self.is_up(name));
+                }
+                pods.extend(own);
+                slices.push(slice);
+            };
+            for_each_slice(self.context, &namespace, &selector, add).await?;
+            found.retain(|_, (_, pods)| !pods.is_empty());
+            affected.extend(found.into_iter().map(|(service, (slices, pods))| Affected {
                 namespace: namespace.clone(),
                 service,
                 slices,
                 pods,
-            })
-        });
-        Ok(affected.collect())
+            }));
+        }
+        Ok(affected)
     }
 
-    /// Lists the controller's slices. The read is consistent, because a patch's precondition does
-    /// not cover the Service's other slices.
-    async fn slices(&self, namespace: &str) -> Result<Vec<Slice>, Fault> {
-        let params = ListParams::default().labels(MANAGED_BY_THE_CONTROLLER);
-        let (path, params) = (slices_path(namespace), params.limit(SLICES_PER_PAGE));
-        let mut slices = Vec::new();
-        requests::for_each(&self.context.client, &path, params, |it| slices.push(it)).await?;
-        Ok(slices)
+    /// Returns whether another Node of this name exists, is not Unknown, and its pods are not being marked.
+    fn is_up(&self, name: &str) -> bool {
+        let (store, pods) = (&self.context.store, &self.context.pods);
+        let node = name.parse().ok().and_then(|name| store.find(&name));
+        node.is_some_and(|node| {
+            node.name != self.node.name
+                && store.unknown(&node).is_none()
+                && !pods.lock().is_marking(&node)
+        })
     }
 
     /// Marks one Service's endpoints, within [`NODE_READ_AGE_MAX`] of the live read of the Node at
@@ -165,24 +166,15 @@ impl Pass<'_> {
             return Ok(PassResult::Repeat);
         }
         let (node, namespace, service) = (self.node, &found.namespace, &found.service);
-        let (client, path) = (
-            &self.context.client,
-            format!("/api/v1/namespaces/{namespace}/services"),
-        );
-        let spec: Option<Service> = requests::get(client, &path, service).await?;
-        if !spec.is_some_and(|spec| spec.allows_marking()) {
-            return Ok(PassResult::Done);
-        }
         let mut marked_pods = BTreeSet::new();
         for (uid, name) in &found.pods {
-            let pod = calls::get(client, namespace, name).await?;
+            let pod = calls::get(&self.context.client, namespace, name).await?;
             if pod.is_some_and(|pod| pod.uid() == uid && !pod.readiness().is_ready()) {
                 marked_pods.insert(uid.as_str());
             }
         }
-        let is_up = |name: &str| name != node.name.as_str() && is_up(self.context, name);
         for slice in &found.slices {
-            match slice.decide(&found.slices, &marked_pods, is_up) {
+            match slice.decide(&found.slices, &marked_pods, |name| self.is_up(name)) {
                 Action::Nothing => {}
                 Action::KeepLast => {
                     tracing::info!(%node, namespace, service, "left a Service's last ready endpoints to the controller manager");

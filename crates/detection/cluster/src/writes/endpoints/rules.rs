@@ -76,6 +76,14 @@ impl Slice {
         }
     }
 
+    /// Drops the endpoints of a slice that will not be patched, but for one that can take the traffic. So a large
+    /// Service takes little memory.
+    pub(super) fn keep_one_ready(&mut self, is_up: impl Fn(&str) -> bool) {
+        let mut endpoints = self.endpoints.take().into_iter().flatten();
+        let kept = endpoints.find(|it| it.conditions.ready != Some(false) && is_up(&it.node_name));
+        self.endpoints = kept.map(|endpoint| vec![endpoint]);
+    }
+
     fn ready_nodes(&self) -> impl Iterator<Item = &str> {
         let endpoints = self.endpoints.iter().flatten();
         let ready = endpoints.filter(|endpoint| endpoint.conditions.ready != Some(false));

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures::future::{BoxFuture, Shared};
+use futures::future::{BoxFuture, Shared, join_all};
 use futures::{FutureExt, StreamExt, stream};
 use k8s_openapi::api::apps::v1::DaemonSet;
 use kube::Resource;
@@ -26,12 +26,14 @@ use crate::writes::context::MarkContext;
 const SHARED_FOR: Duration = Duration::from_millis(900);
 /// What each host with a ready endpoint adds to that. A larger Service costs more to read, and is slower to run out.
 const SHARED_PER_HOST: Duration = Duration::from_millis(10);
-/// The Services per page, about 1 MB.
-const SERVICES_PER_PAGE: u32 = 500;
-/// The slices per page: 2 MB with the controller's default of 100 endpoints in each.
-const SLICES_PER_PAGE: u32 = 50;
-/// The Services whose slices one list selects. Their names take at most 4 KB of its URL.
-const SERVICES_PER_LIST: usize = 60;
+/// The Services per page, about 0.5 MB.
+const SERVICES_PER_PAGE: u32 = 250;
+/// The slices per page: 0.6 MB with the controller's default of 100 endpoints in each.
+const SLICES_PER_PAGE: u32 = 20;
+/// The Services whose slices one list selects. Most have one slice, so one page usually has them all.
+pub(crate) const SERVICES_PER_LIST: usize = 20;
+/// The concurrent lists of Services and slices, for all nodes together. Each holds one page, so this bounds the memory.
+pub(super) const LISTS_AT_ONCE: usize = 8;
 
 /// A namespace, and the name of an object in it.
 type Key = (String, String);
@@ -122,15 +124,11 @@ impl Reads {
         let services = self.services(namespace).await.1?;
         let selects_any = |it: &&ServiceView| pods.iter().any(|pod| it.selects(&pod.source.labels));
         let services = Vec::from_iter(services.iter().filter(selects_any));
-        let mut endpoints = Vec::new();
-        for (service, read) in services.iter().zip(self.endpoints(namespace, &services)) {
-            endpoints.push((service, read.await));
-        }
+        let endpoints = join_all(self.endpoints(namespace, &services)).await;
         let mut failed = None;
         for pod in pods {
-            let own = endpoints
-                .iter()
-                .filter(|(it, _)| it.selects(&pod.source.labels));
+            let own =
+                (services.iter().zip(&endpoints)).filter(|(it, _)| it.selects(&pod.source.labels));
             let own = own.map(|(it, (_, read))| Ok(Arc::clone(&read.clone()?[it.name()])));
             match self.context_of(pod, own.collect()).await {
                 Ok(context) => pod.facts.context = Some(context),
@@ -156,16 +154,8 @@ impl Reads {
     }
 
     fn services(&self, namespace: &str) -> Read<Vec<ServiceView>> {
-        let (client, path) = (
-            self.context.client.clone(),
-            format!("/api/v1/namespaces/{namespace}/services"),
-        );
-        let read = async move {
-            let (params, mut all) = (ListParams::default().limit(SERVICES_PER_PAGE), Vec::new());
-            let add = |it: ServiceView| all.extend(it.follows_readiness().then_some(it));
-            requests::for_each(&client, &path, params, add).await?;
-            Ok(all)
-        };
+        let (context, name) = (Arc::clone(&self.context), namespace.to_owned());
+        let read = async move { list_services(&context, &name).await };
         let mut reads = lock(&self.services);
         reads
             .entry(namespace.to_owned())
@@ -187,7 +177,7 @@ impl Reads {
             };
             let (context, services) =
                 (Arc::clone(&self.context), batch.iter().map(empty).collect());
-            let read = share(read_endpoints(context, slices_path(namespace), services));
+            let read = share(read_endpoints(context, namespace.to_owned(), services));
             reads.extend(batch.iter().map(|service| (key(service), read.clone())));
         }
         services
@@ -214,14 +204,47 @@ impl Reads {
     }
 }
 
+/// Lists the namespace's Services that follow their pods' readiness.
+pub(crate) async fn list_services(
+    context: &MarkContext,
+    namespace: &str,
+) -> Result<Vec<ServiceView>, Fault> {
+    let path = format!("/api/v1/namespaces/{namespace}/services");
+    let (params, mut all) = (ListParams::default().limit(SERVICES_PER_PAGE), Vec::new());
+    let add = |it: ServiceView| all.extend(it.follows_readiness().then_some(it));
+    // The semaphore is never closed.
+    let _permit = context.pods.lists.acquire().await;
+    requests::for_each(&context.client, &path, params, add).await?;
+    Ok(all)
+}
+
+/// Returns the label selector for the slices of these Services, at most [`SERVICES_PER_LIST`].
+pub(crate) fn slices_of<'a>(services: impl Iterator<Item = &'a str>) -> String {
+    let names = Vec::from_iter(services).join(",");
+    format!("{SERVICE_NAME_LABEL} in ({names})")
+}
+
+/// Lists the namespace's slices that match a label selector. The read is consistent.
+pub(crate) async fn for_each_slice(
+    context: &MarkContext,
+    namespace: &str,
+    selector: &str,
+    visit: impl FnMut(Slice),
+) -> Result<(), Fault> {
+    let params = ListParams::default()
+        .labels(selector)
+        .limit(SLICES_PER_PAGE);
+    let _permit = context.pods.lists.acquire().await;
+    requests::for_each(&context.client, &slices_path(namespace), params, visit).await
+}
+
 /// Adds their endpoints to the Services. One whose Node does not exist does not count.
 async fn read_endpoints(
     context: Arc<MarkContext>,
-    path: String,
+    namespace: String,
     mut services: BTreeMap<String, Service>,
 ) -> Result<Endpoints, Fault> {
-    let names = Vec::from_iter(services.keys().map(String::as_str)).join(",");
-    let params = ListParams::default().labels(&format!("{SERVICE_NAME_LABEL} in ({names})"));
+    let selector = slices_of(services.keys().map(String::as_str));
     // The Node store's copy of a name takes no further memory.
     let host = |name: &str| Some(context.store.find(&name.parse().ok()?)?.name);
     let add = |slice: Slice| {
@@ -232,7 +255,7 @@ async fn read_endpoints(
             service.add_slice(slice.kind(), hosts);
         }
     };
-    requests::for_each(&context.client, &path, params.limit(SLICES_PER_PAGE), add).await?;
+    for_each_slice(&context, &namespace, &selector, add).await?;
     Ok(services
         .into_iter()
         .map(|(name, it)| (name, Arc::new(it)))

@@ -4,9 +4,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use swimlet_client::PodController;
 use swimlet_protocol::{Moment, lock};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 
 use super::changes::Changes;
+use super::services::LISTS_AT_ONCE;
 use crate::tasks::clock::Clock;
 use crate::watches::store::{Change, NodeStore};
 use crate::writes::endpoint_queue::EndpointQueue;
@@ -16,6 +17,8 @@ pub(crate) struct SharedController {
     /// Its holder may lock the Node store, but not the reverse.
     controller: Mutex<PodController>,
     pub(super) changed: Notify,
+    /// Has a permit for each list of Services or slices.
+    pub(super) lists: Semaphore,
     pub(crate) clock: Clock,
     pub(crate) endpoints: EndpointQueue,
     pub(crate) changes: Changes,
@@ -27,6 +30,7 @@ impl SharedController {
         let shared = Arc::new(Self {
             controller: Mutex::new(PodController::new(seed)),
             changed: Notify::new(),
+            lists: Semaphore::new(LISTS_AT_ONCE),
             clock: Clock::new(),
             endpoints: EndpointQueue::default(),
             changes: Changes::default(),

@@ -128,3 +128,13 @@ fn a_slice_that_is_being_deleted_or_has_no_version_belongs_to_no_service() {
     assert!(!belongs("deletionTimestamp", "2026-01-01T00:00:00Z"));
     assert!(!belongs("resourceVersion", ""));
 }
+
+#[test]
+fn a_reduced_slice_still_shows_whether_it_can_take_the_traffic() {
+    let unready = endpoint("up", false, true);
+    for (last, expected) in [(ready("up"), true), (ready("down"), false)] {
+        let mut other = http(&[unready.clone(), ready("down"), last]);
+        other.keep_one_ready(|node| node == "up");
+        assert_eq!(marks(&[http(&[ready("dead")]), other]), expected);
+    }
+}
