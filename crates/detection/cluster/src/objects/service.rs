@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 use swimlet_client::SliceKind;
 
 /// The label that names a slice's Service.
@@ -26,7 +26,8 @@ struct ServiceMetadata {
 pub(crate) struct ServiceSpec {
     #[serde(rename = "type")]
     kind: String,
-    selector: BTreeMap<String, String>,
+    #[serde(deserialize_with = "pairs")]
+    selector: Box<[(String, String)]>,
     publish_not_ready_addresses: bool,
     internal_traffic_policy: String,
     pub(crate) external_traffic_policy: String,
@@ -131,6 +132,11 @@ impl Slice {
             ports: self.port_names().map(str::to_owned).collect(),
         }
     }
+}
+
+/// A map takes 500 bytes however small it is, and a cluster may have 10,000 selectors.
+fn pairs<'de, D: Deserializer<'de>>(map: D) -> Result<Box<[(String, String)]>, D::Error> {
+    Ok(BTreeMap::deserialize(map)?.into_iter().collect())
 }
 
 /// Returns the path of a namespace's slices.

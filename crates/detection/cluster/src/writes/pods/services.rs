@@ -32,8 +32,9 @@ const SERVICES_PER_PAGE: u32 = 250;
 const SLICES_PER_PAGE: u32 = 20;
 /// The Services whose slices one list selects. Most have one slice, so one page usually has them all.
 pub(crate) const SERVICES_PER_LIST: usize = 20;
-/// The concurrent lists of Services and slices, for all nodes together. Each holds one page, so this bounds the memory.
-pub(super) const LISTS_AT_ONCE: usize = 8;
+/// The concurrent lists of Services and slices, for all nodes together. Each takes up to 3 MB while
+/// its page is decoded, and several seats of the API server.
+pub(super) const LISTS_AT_ONCE: usize = NAMESPACES_AT_ONCE;
 
 /// A namespace, and the name of an object in it.
 type Key = (String, String);
