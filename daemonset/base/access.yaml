@@ -96,9 +96,13 @@ rules:
   - apiGroups: [swimlet.dev]
     resources: [nodelivenesspolicies, nodefences]
     verbs: [get, list]
-  # `doctor` lists the webhooks that match agent pods.
+  # `doctor` lists the webhooks and admission policies that see heartbeat requests or marks.
   - apiGroups: [admissionregistration.k8s.io]
-    resources: [mutatingwebhookconfigurations, validatingwebhookconfigurations]
+    resources:
+      - mutatingwebhookconfigurations
+      - validatingwebhookconfigurations
+      - validatingadmissionpolicies
+      - validatingadmissionpolicybindings
     verbs: [list]
   # `doctor` names a missing binding.
   - apiGroups: [rbac.authorization.k8s.io]

@@ -1014,6 +1014,29 @@ tests:
       - eval_time: 4m
         alertname: SwimletPodsPending
         exp_alerts: []
+  - name: "SwimletPodMarkRefused: a webhook hangs until Kubernetes marks the pod"
+    interval: 30s
+    input_series:
+      - series: swimlet_pod_mark_refused{cluster="east",instance="a",affected_node="n4",affected_pod="shop/web-1",refusal="timeout"}
+        values: "_x4 1 stale"
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: SwimletPodMarkRefused
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              namespace: "swimlet-system"
+              cluster: "east"
+              affected_node: "n4"
+              affected_pod: "shop/web-1"
+              refusal: "timeout"
+            exp_annotations:
+              summary: "swimlet could not mark pod shop/web-1 of failed node n4 (timeout)"
+              description: "The pod's mark was refused or hung in the last 15 minutes, so the pod stayed in its Services. Check the admission webhooks and policies on pods/status."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletpodmarkrefused"
+      - eval_time: 18m
+        alertname: SwimletPodMarkRefused
+        exp_alerts: []
   - name: "SwimletMarkNotReverted: a kubelet has a stale cache"
     interval: 30s
     input_series:

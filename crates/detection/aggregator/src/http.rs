@@ -321,11 +321,13 @@ async fn node(State(sources): State<Sources>, NodeParam(name): NodeParam) -> Res
     let is_agent = |member: &v1::Member| member.role == "agent" && member.name == name.as_str();
     let member = members.into_iter().find(is_agent);
     let mode = sources.kube.mode(&name);
+    let refused_pod = crate::refusals::on_node(&sources.kube, &name);
     let query = |reply| JudgeQuery::Node(name, reply);
     let Some(mut report) = query::send(&sources.queries, query).await else {
         return stopped();
     };
     report.member = member;
+    report.refused_pod = refused_pod;
     report.told_by = sources.identity.name.to_string();
     report.leads = sources.kube.leadership().leads();
     report.mode = mode.to_string();
@@ -405,6 +407,7 @@ async fn live(
     match response.await {
         Ok(mut live) => {
             live.failed_marks = failed_marks(&sources.kube);
+            live.refused_pods = crate::refusals::list(&sources.kube);
             Json(live).into_response()
         }
         Err(LiveError::Stopped) => stopped(),

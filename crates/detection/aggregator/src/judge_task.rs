@@ -221,6 +221,7 @@ impl JudgeTask {
             view::export_unreported_and_transient(judge, leads, &mut self.transient_outages);
             view::export_client_stats(self.kube.stats());
             view::export_pods_pending(&self.kube);
+            crate::refusals::export(&self.kube);
             view::export_endpoints(&self.kube);
             self.refresh_marks(now);
             let regime = Arc::clone(&self.kube.regime().borrow());

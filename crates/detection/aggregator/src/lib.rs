@@ -26,6 +26,7 @@ mod pod_network;
 mod problems;
 mod proof_view;
 mod query;
+mod refusals;
 mod request_view;
 mod reverts;
 mod sample;

@@ -218,6 +218,7 @@ impl State {
             accounts,
             silent,
             failed_marks: Vec::new(),
+            refused_pods: Vec::new(),
         }
     }
 }

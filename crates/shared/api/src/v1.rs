@@ -436,8 +436,23 @@ pub struct NodeReport {
     pub proof: Option<ProofCheck>,
     /// Lifecycle conditions, holds and labels that matter.
     pub marks: Vec<String>,
+    /// One of its pods that is still Ready, because its mark is refused or hangs.
+    pub refused_pod: Option<RefusedPod>,
     /// Earlier decisions about the node, oldest first.
     pub past: Vec<Past>,
+}
+
+/// A failed node's pod that the leader cannot mark.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct RefusedPod {
+    /// The node's name.
+    pub node: String,
+    /// The pod, as `namespace/name`.
+    pub pod: String,
+    /// The error, which quotes the API server.
+    pub error: String,
 }
 
 /// A Node's Ready condition.

@@ -183,6 +183,7 @@ catalogue! {
     PODS_RESTORED = Aggregators Counter "swimlet_pods_restored_total" {} "Replicas that swimlet set Ready again after a brief outage.";
     ENDPOINTS_MARKED = Aggregators Counter "swimlet_endpoints_marked_total" {} "Endpoints on failed control-plane nodes that swimlet set to not ready, because no controller manager did.";
     PODS_PENDING = Aggregators Gauge "swimlet_pods_pending_nodes" {} "Failed nodes that are Ready=Unknown and still have Ready pods. Standby aggregators report 0.";
+    POD_REFUSED = Aggregators Gauge "swimlet_pod_mark_refused" { "affected_node": OPEN, "affected_pod": OPEN, "refusal": &["denied", "timeout", "error"] } "Always 1. A failed node's pod, as `namespace/name`, that is still Ready because its mark is refused or hangs. The leader names one pod on each of up to 25 nodes.";
     MARK_NOT_REVERTED = Aggregators Gauge "swimlet_mark_not_reverted_nodes" {} "Nodes that have been alive for a minute and are still marked. Standby aggregators report 0.";
     ETCD_ROLLED_BACK = Aggregators Gauge "swimlet_etcd_rolled_back" {} "1 while etcd's revision is lower than one that this aggregator saw earlier.";
     MARK_DELAYED = Aggregators Gauge "swimlet_mark_delayed_nodes" {} "Failed nodes of which only the replicas are marked, or would be in observe mode. Standby aggregators report 0.";

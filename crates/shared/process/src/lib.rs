@@ -16,7 +16,7 @@ pub use admin::{Metrics, OwnMetrics, Readiness, bind as bind_admin, router as ad
 pub use clock::Clock;
 pub use clock::busy as thread_cpu_time;
 pub use logs::{Format as LogFormat, Level as LogLevel, start as start_logging};
-pub use node_series::replace as replace_node_series;
+pub use node_series::{NAMES_MAX as NODE_SERIES_MAX, replace as replace_node_series};
 pub use os::{Signals, create_private, descriptor_limit, raise_descriptor_limit};
 pub use server::serve as serve_http;
 pub use settings::{

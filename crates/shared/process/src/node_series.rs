@@ -14,7 +14,7 @@ use crate::catalogue::{self, Metric};
 
 /// How many nodes a gauge names for each combination of its other labels. Thus many nodes with one
 /// problem cannot hide a node with another.
-const NAMES_MAX: usize = 25;
+pub const NAMES_MAX: usize = 25;
 
 /// Each gauge in Prometheus' text format, by its name.
 static GAUGES: Mutex<BTreeMap<&'static str, String>> = Mutex::new(BTreeMap::new());
@@ -25,7 +25,7 @@ static GAUGES: Mutex<BTreeMap<&'static str, String>> = Mutex::new(BTreeMap::new(
 /// A name that is not in the [`catalogue`] changes nothing.
 pub fn replace<'a, const LABELS: usize>(
     gauge: &str,
-    series: impl IntoIterator<Item = (&'a str, [&'static str; LABELS], f64)>,
+    series: impl IntoIterator<Item = (&'a str, [&'a str; LABELS], f64)>,
 ) {
     let all = catalogue::ALL.iter().chain(catalogue::pod_network::ALL);
     let mut all = all.chain(catalogue::fencer::ALL);
@@ -44,7 +44,7 @@ pub(crate) fn render() -> String {
 
 fn format<'a, const LABELS: usize>(
     metric: &Metric,
-    series: impl IntoIterator<Item = (&'a str, [&'static str; LABELS], f64)>,
+    series: impl IntoIterator<Item = (&'a str, [&'a str; LABELS], f64)>,
 ) -> String {
     let mut groups: BTreeMap<_, BTreeMap<&str, f64>> = BTreeMap::new();
     for (node, labels, value) in series {

@@ -21,6 +21,7 @@ mod kueue;
 mod node_leases;
 mod node_webhooks;
 mod nodes;
+mod pod_admission;
 mod proof_checks;
 mod rollouts;
 mod status_loops;

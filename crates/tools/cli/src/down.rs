@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use swimlet_api::v1::RefusedPod;
 use swimlet_api::v1::Standing;
 use swimlet_api::v1::account::{Account, Health, Marked};
 use swimlet_api::v1::live::{FailedMark, Update};
@@ -40,6 +41,10 @@ pub(super) fn is_cut_off(node: &Standing) -> bool {
     has(Verdict::MeshCutOff) || has(Verdict::Unverifiable) || (has(Verdict::Alive) && is_silent)
 }
 
+pub(super) fn describe_refusal(RefusedPod { node, pod, error }: &RefusedPod) -> String {
+    format!("swimlet cannot mark the pod {pod} on {node}: {error}")
+}
+
 /// The nodes that are down, by one aggregator's view at one moment.
 #[derive(Debug, Default)]
 pub(super) struct Down {
@@ -48,6 +53,8 @@ pub(super) struct Down {
     pub(super) unmarked: BTreeSet<String>,
     /// The latest failure to mark one of those.
     pub(super) failed_mark: Option<FailedMark>,
+    /// A failed node's pod that cannot be marked.
+    pub(super) refused_pod: Option<RefusedPod>,
 }
 
 impl TryFrom<Update> for Down {
@@ -65,6 +72,7 @@ impl TryFrom<Update> for Down {
         }
         let mut failed_marks = update.failed_marks.into_iter();
         down.failed_mark = failed_marks.find(|failed| down.unmarked.contains(&failed.node));
+        down.refused_pod = update.refused_pods.into_iter().next();
         Ok(down)
     }
 }

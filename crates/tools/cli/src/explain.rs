@@ -274,6 +274,10 @@ fn page(explanation: &Explanation) -> Page {
     if let Some(error) = &explanation.mark_error {
         page.row("Mark failed", error, Tone::Bad);
     }
+    if let Some(refused) = (explanation.report.as_ref()).and_then(|it| it.refused_pod.as_ref()) {
+        let text = format!("{} is still Ready: {}", refused.pod, refused.error);
+        page.row("Pod refused", &text, Tone::Bad);
+    }
     explanation.fencing.show_policies(&mut page);
     match &explanation.report {
         Some(report) => {

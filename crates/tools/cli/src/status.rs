@@ -49,6 +49,8 @@ struct Overview {
     down_unmarked: BTreeSet<String>,
     /// The latest failure to mark one of those.
     failed_mark: Option<v1::live::FailedMark>,
+    /// A failed node's pod that cannot be marked.
+    refused_pod: Option<v1::RefusedPod>,
     /// The aggregators whose certificate has expired by the API server's clock.
     expired_certificates: Vec<String>,
     /// Set while the leader is overloaded.
@@ -63,6 +65,7 @@ impl Overview {
         down: Option<Down>,
     ) -> Self {
         let failed_mark = down.as_ref().and_then(|down| down.failed_mark.clone());
+        let refused_pod = down.as_ref().and_then(|down| down.refused_pod.clone());
         let (down, unmarked) = down.map(|down| (down.all, down.unmarked)).unzip();
         if let Some(down) = &down {
             discovery.attribute_errors_to_down_nodes(down);
@@ -78,6 +81,7 @@ impl Overview {
             down_unchecked: unchecked.map(|node| node.name.clone()).collect(),
             down_unmarked: unmarked.unwrap_or_default(),
             failed_mark,
+            refused_pod,
             expired_certificates: Vec::new(),
             overload: None,
             discovery,

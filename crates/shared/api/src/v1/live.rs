@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::account::Account;
-use super::{EdgeStatus, Writes};
+use super::{EdgeStatus, RefusedPod, Writes};
 
 /// The whole response of `/v1/live`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -23,6 +23,8 @@ pub struct Update {
     /// The failed nodes that the leader could not mark, the latest first. It is always the whole
     /// list, up to a limit. Another writer may have marked such a node since.
     pub failed_marks: Vec<FailedMark>,
+    /// One pod of each failed node on which a pod's mark is refused or hangs. It is always the whole list, up to a limit.
+    pub refused_pods: Vec<RefusedPod>,
 }
 
 /// The latest failed attempt to mark a node.

@@ -9,8 +9,7 @@ use swimlet_fixtures::control_plane::make_pod;
 use super::*;
 
 /// Starts an enforcing leader, whose predecessor marked the control-plane Node "dead" but not its pod.
-async fn leader_after_a_failure(test: u8, flags: &[&str]) -> Place {
-    let mut place = Place::new(test).await;
+pub(super) async fn leader_after_a_failure(mut place: Place, flags: &[&str]) -> Place {
     let (client, params) = (place.fake_api.client().unwrap(), PostParams::default());
     let mut endpoints = Vec::new();
     for (name, status, reason) in [
@@ -79,7 +78,7 @@ pub(super) fn check(place: &Place, name: &str) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn endpoints_are_marked_by_default_and_doctor_reports_missing_permissions() {
-    let place = leader_after_a_failure(21, &[]).await;
+    let place = leader_after_a_failure(Place::new(21).await, &[]).await;
     until_one(&place, "swimlet_endpoints_marked_total");
     // The check of the required permissions has ended, so it sees none of the answers below.
     assert_eq!(check(&place, "RBAC")["health"], "fine");
@@ -104,7 +103,7 @@ async fn endpoints_are_marked_by_default_and_doctor_reports_missing_permissions(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn with_the_setting_off_no_slice_is_read_and_doctor_has_no_check() {
-    let place = leader_after_a_failure(22, &["--mark-endpoints=false"]).await;
+    let place = leader_after_a_failure(Place::new(22).await, &["--mark-endpoints=false"]).await;
     until_one(&place, "swimlet_pods_marked_total");
     // `doctor` takes longer than the wait for the controller.
     assert_eq!(check(&place, "endpoints"), Value::Null);

@@ -2,7 +2,7 @@
 
 use swimlet_fake_api::Verb;
 
-use super::endpoints::check;
+use super::endpoints::{check, leader_after_a_failure};
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -48,4 +48,36 @@ async fn without_the_permissions_to_find_replicas_doctor_warns() {
     for permission in ["list services", "list endpointslices", "get daemonsets"] {
         assert!(found.to_string().contains(permission), "{found:#}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pod_whose_mark_is_refused_is_named_until_it_is_marked() {
+    let place = Place::new(25).await;
+    let denial = json!({"kind": "Status", "apiVersion": "v1", "status": "Failure", "code": 403,
+        "reason": "Forbidden", "message": "denied by guard\u{1b}[2J"});
+    let marks = Matcher::any().resource("pods").verb(Verb::Patch);
+    let answer = Answer::json(StatusCode::FORBIDDEN, &denial);
+    place
+        .fake_api
+        .answer_all(marks.namespace("default"), answer);
+    let place = leader_after_a_failure(place, &[]).await;
+    let series = r#"swimlet_pod_mark_refused{affected_node="dead",affected_pod="default/dead",refusal="denied"} 1"#;
+    let is_exported = |place: &Place| raw(&place.address, "/metrics", "").contains(series);
+    place.until(series, is_exported);
+
+    let explained = words(&place.ask(&["explain", "dead"]));
+    let row = "Pod refused default/dead is still Ready: forbidden: denied by guard";
+    assert!(explained.contains(row), "{explained}");
+    assert!(!explained.contains("\u{1b}[2J"), "{explained:?}");
+    let other = place.json(&["explain", "node-1"]);
+    assert_eq!(other["report"]["refused_pod"], Value::Null, "{other:#}");
+    let sentence = "swimlet cannot mark the pod default/dead on dead: forbidden: denied by guard";
+    for command in ["status", "doctor"] {
+        let page = words(&place.ask(&[command]));
+        assert!(page.contains(sentence), "{page}");
+    }
+
+    place.fake_api.clear_answers();
+    place.until("the end of the series", |place| !is_exported(place));
+    assert_eq!(check(&place, "pods")["health"], "fine");
 }

@@ -97,6 +97,7 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
         checks.extend((is_installed || facts.agents.is_some()).then(|| agent_pods(facts)));
         checks.extend(admission::checks(facts));
         checks.extend(node_webhooks::check(&facts.node_webhooks, &facts.namespace));
+        checks.extend(facts.pod_admission.check(&facts.namespace));
         checks.push(Check::unknown(
             "the rest",
             "cannot check the mesh, verdicts, circuit breakers or profile without an aggregator",
@@ -147,6 +148,7 @@ fn add_aggregators_view(
     checks.push(leases::heartbeat_requests(facts, status, heartbeats));
     checks.extend(admission::checks(facts));
     checks.extend(node_webhooks::check(&facts.node_webhooks, &facts.namespace));
+    checks.extend(facts.pod_admission.check(&facts.namespace));
     checks.extend(proof::checks(facts, status));
     checks.extend(super::endpoints::check(
         facts.endpoints.as_ref(),

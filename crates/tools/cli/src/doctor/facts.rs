@@ -17,6 +17,7 @@ use super::fencing::FencingFacts;
 use super::installer::Installer;
 use super::node_leases::LeaseFacts;
 use super::nodes::{self, NodeFacts};
+use super::pod_admission::PodAdmission;
 use super::proof_checks::failing_check;
 use super::rollouts::{self, BlockedRollout};
 use super::status_loops::StatusLoops;
@@ -87,6 +88,7 @@ pub(super) struct Facts {
     pub(super) admission: Option<Result<Admission, Fault>>,
     /// The webhooks that see swimlet's marks; empty if they cannot be listed.
     pub(super) node_webhooks: Vec<String>,
+    pub(super) pod_admission: PodAdmission,
     pub(super) leases: LeaseFacts,
 }
 
@@ -135,6 +137,7 @@ impl Facts {
             overload: Overload::of_leader(cluster, &discovery).await,
             pod_network: crate::network::pod_network(cluster, &discovery).await,
             node_webhooks: super::node_webhooks::gather(cluster).await,
+            pod_admission: PodAdmission::gather(cluster).await,
             reverts: discovery.query_all(cluster, "reverts").await,
             cleaners: Cleaners::gather(cluster, &discovery).await,
             endpoints: super::endpoints::gather(cluster, &discovery).await,

@@ -453,6 +453,7 @@ fn an_unmarked_down_node_is_reported_unless_that_is_intended() {
             node.verdict = verdict.to_owned();
             node.node_mark_in_ms = delay;
             facts.down = Some(Down {
+                refused_pod: None,
                 all: [node.name.clone()].into(),
                 unmarked: [node.name.clone()].into(),
                 failed_mark: None,

@@ -53,6 +53,11 @@ fn fault(overview: &Overview, status: &v1::Status, nodes: &str) -> Option<(Strin
             "Degraded: {nodes}; swimlet cannot mark {}: {}",
             failed.node, failed.error
         )
+    } else if let Some(refused) = &overview.refused_pod {
+        format!(
+            "Degraded: {nodes}; {}",
+            crate::down::describe_refusal(refused)
+        )
     } else if !expired.is_empty() {
         format!(
             "Degraded: {nodes}; by the API server's clock, the certificate of the aggregator on {} \

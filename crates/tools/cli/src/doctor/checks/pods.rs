@@ -3,10 +3,15 @@
 use super::name_list;
 use crate::doctor::Check;
 use crate::doctor::facts::Facts;
+use crate::down::describe_refusal;
 use crate::text::{as_u64, count};
 
 pub(super) fn pending(facts: &Facts) -> Check {
     let name = "pods";
+    if let Some(refused) = (facts.down.as_ref()).and_then(|down| down.refused_pod.as_ref()) {
+        let runbook = "see docs/operate/alerts.md#swimletpodmarkrefused";
+        return Check::failed(name, describe_refusal(refused)).next(runbook);
+    }
     match &facts.pods_pending {
         Some(Err(fault)) => Check::unknown(
             name,

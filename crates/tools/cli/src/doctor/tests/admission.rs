@@ -199,6 +199,76 @@ async fn a_webhook_on_the_status_of_nodes_is_named_until_it_exempts_swimlet() {
     });
 }
 
+/// Returns the check `pod admission` of a cluster with these lists, by their resource. A number is an error code.
+async fn pod_admission(lists: Value) -> Option<Check> {
+    let cluster = server::cluster(move |request, _| {
+        match &lists[request.uri.path().rsplit('/').next().unwrap()] {
+            Value::Number(code) => server::refusal(code.as_u64().unwrap() as u16, "no"),
+            Value::Null => server::ok(&json!({ "metadata": {}, "items": [] })),
+            item => server::ok(&json!({ "metadata": {}, "items": [item] })),
+        }
+    });
+    let mut facts = healthy();
+    facts.pod_admission = pod_admission::PodAdmission::gather(&cluster).await;
+    let mut checks = checks::all(&facts).into_iter();
+    checks.find(|check| check.name == "pod admission")
+}
+
+fn updates_of(resource: &str) -> Value {
+    json!([{ "apiGroups": [""], "apiVersions": ["v1"], "operations": ["UPDATE"], "resources": [resource] }])
+}
+
+#[tokio::test]
+async fn a_webhook_on_the_status_of_pods_is_named_even_if_it_fails_open() {
+    let check = async |resource| {
+        let webhook =
+            json!({ "name": "w", "failurePolicy": "Ignore", "rules": updates_of(resource) });
+        let configuration = json!({ "metadata": { "name": "c" }, "webhooks": [webhook] });
+        pod_admission(json!({ "validatingwebhookconfigurations": configuration })).await
+    };
+    assert_eq!(check("pods").await, None);
+    let found = check("pods/status").await.unwrap();
+    assert_eq!(found.health, Health::Warning);
+    assert!(found.reason.contains("the webhook c/w"), "{found:?}");
+}
+
+#[tokio::test]
+async fn a_foreign_policy_is_named_if_it_can_deny_the_mark_of_a_pod() {
+    let lists = |name: &str| {
+        json!({
+            "validatingadmissionpolicies": { "metadata": { "name": name }, "spec": { "matchConditions": [],
+                "matchConstraints": { "resourceRules": updates_of("*/*"), "excludeResourceRules": [] } } },
+            "validatingadmissionpolicybindings": { "metadata": {},
+                "spec": { "policyName": name, "validationActions": ["Deny"] } },
+        })
+    };
+    let found = pod_admission(lists("guard")).await.unwrap();
+    assert_eq!(found.health, Health::Warning);
+    assert!(found.reason.contains("the policy guard"), "{found:?}");
+    assert_eq!(pod_admission(lists("swimlet-fencer-pods")).await, None);
+
+    let exempts = json!([{ "name": "a", "expression": found.next.unwrap() }]);
+    for (pointer, value) in [
+        ("policybindings/spec/validationActions", json!(["Audit"])),
+        ("policybindings/spec/policyName", json!("other")),
+        ("policies/spec/matchConditions", exempts),
+        (
+            "policies/spec/matchConstraints/resourceRules",
+            updates_of("pods"),
+        ),
+        (
+            "policies/spec/matchConstraints/excludeResourceRules",
+            updates_of("pods/status"),
+        ),
+    ] {
+        let (mut lists, pointer) = (lists("guard"), format!("/validatingadmission{pointer}"));
+        *lists.pointer_mut(&pointer).unwrap() = value;
+        assert_eq!(pod_admission(lists).await, None, "{pointer}");
+    }
+    let unread = pod_admission(json!({ "validatingadmissionpolicies": 403 })).await;
+    assert_eq!(unread.unwrap().health, Health::Unknown);
+}
+
 #[test]
 fn a_failed_mark_is_quoted_with_its_fix() {
     for (error, fix) in [
