@@ -22,6 +22,11 @@ const SEVERAL_NODES_S: u64 = 10;
 /// The leader may first have to reach another API server, and then changes the endpoints itself. Each
 /// takes this long.
 const CONTROL_PLANE_STEP_S: u64 = 1;
+/// From a delayed node's first step to its Node's mark. In one second, the fencer polls the leader, reads the
+/// power between two reads of the cluster, and reports. In another, the leader reads the Lease and marks.
+const PROOF_S: u64 = 2;
+/// A fence opens only once the Node is marked. It reads the power again, taints the Node and deletes the pods.
+const RELEASE_S: u64 = 1;
 
 /// A new controller manager fills its caches before it changes an EndpointSlice.
 const CACHE_SYNC_S: u64 = 2;
@@ -142,24 +147,24 @@ impl<'a> Crash<'a> {
         let replicas_marked_s = self.detected_s(swimlet, id, profile.timing(Step::Replicas));
         let silent_s = self.detected_s(swimlet, id, profile.timing(Step::Node));
         // Proof ends the Node's threshold only together with a configured delay.
-        let proven_s = if delay.is_zero() {
-            silent_s
-        } else {
-            replicas_marked_s
-        };
+        let threshold_s = if delay.is_zero() { silent_s } else { 0 };
         if node_workloads.is_delayed {
             delay = delay.max(WAITING_POD_DELAY);
         }
         let delayed_s = silent_s.max(delay.as_secs()).min(self.unknown_s());
-        let released_s = fence.and_then(|(proof, fence_s)| {
+        let read_off_s = fence.and_then(|(proof, fence_s)| {
             let fencer_s = self.fencer_s.ok_or("no fencer is left")?;
             let first_reading_s = match proof {
-                Proof::Device => proven_s,
+                Proof::Device if delay.is_zero() => silent_s,
+                Proof::Device => replicas_marked_s,
                 Proof::ShutdownTaint => delayed_s + CLOUD_CHECK_S,
             };
             Ok(first_reading_s.max(fencer_s) + fence_s)
         });
-        let marked_s = delayed_s.min(released_s.unwrap_or(u64::MAX));
+        let marked_s = read_off_s.map_or(delayed_s, |seconds| {
+            delayed_s.min(threshold_s.max(seconds + PROOF_S))
+        });
+        let released_s = read_off_s.map(|seconds| seconds.max(marked_s) + RELEASE_S);
         let endpoints_s = |pods_marked_s: u64| {
             if swimlet.marks_endpoints && is_control_plane(&node.metadata.labels) {
                 pods_marked_s + CONTROL_PLANE_STEP_S
@@ -259,7 +264,7 @@ impl<'a> Crash<'a> {
         detected_s.min(self.unknown_s())
     }
 
-    /// Returns the earliest proof that a machine is off, and the time from it to the release.
+    /// Returns the earliest proof that a machine is off, and how much later than the first reading it counts.
     fn fence(&self, swimlet: &Installation, node: &Metadata) -> Result<(Proof, u64), &'static str> {
         let fencing = resolve(&swimlet.policies, &node.labels).fencing();
         let fencing = fencing.filter(|(_, fencing)| fencing.mode == Mode::Enforce);

@@ -143,11 +143,11 @@ async fn a_cloud_controllers_taint_ends_no_mark_delay() {
         )
         .with("status.settings.wait-for-node-selectors.value", "app=db")
         .with(&format!("{methods}.+"), &cloud);
-    assert_eq!(both.swimlet(DB).await, Timed(8));
+    assert_eq!(both.swimlet(DB).await, Timed(9));
     let uncovered = both.with(&format!("{methods}.0.redfish.targets.0.node"), "a2");
     for mock in [both.with(methods, [cloud]), uncovered] {
         assert_eq!(mock.new_requests("a1").await[1], Timed(40));
-        assert_eq!(mock.swimlet(DB).await, Timed(48));
+        assert_eq!(mock.swimlet(DB).await, Timed(49));
     }
 }
 
@@ -158,7 +158,7 @@ async fn a_template_with_a_node_name_gets_no_recovery_and_no_patch() {
     for (index, workload) in [WEB, DB].into_iter().enumerate() {
         let path = format!("pods.{index}.metadata.managedFields");
         let movable = scheduled.with(&path, owning("f:containers"));
-        assert_eq!(movable.swimlet(workload).await, Timed(8));
+        assert_eq!(movable.swimlet(workload).await, Timed(9));
         let pinned = scheduled.with(&path, owning("f:nodeName"));
         assert_eq!(pinned.outages(workload).await, Some([UntilNodeReturns; 2]));
     }

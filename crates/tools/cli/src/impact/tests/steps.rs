@@ -141,7 +141,17 @@ async fn evictions_and_a_jobs_back_off_count_from_the_nodes_mark() {
     let job = job.with("jobs", [object("train", json!({}))]);
     // A fence device that finds the machine off ends the delay after the first step.
     let job = job.with("status.settings.wait-for-node-selectors.value", "");
-    assert_eq!(job.swimlet("Job ns/train").await, Timed(3 + 320 + 3));
+    assert_eq!(job.swimlet("Job ns/train").await, Timed(5 + 320 + 3));
+}
+
+/// On a real cluster, the pod is deleted 6 s after the power cut.
+#[tokio::test]
+async fn proof_the_nodes_mark_and_the_release_each_follow_the_first_step() {
+    let mock = spread("StatefulSet").fenced();
+    assert_eq!(mock.new_requests("a1").await[1], Timed(5));
+    let published = mock.with("services.0.spec.publishNotReadyAddresses", true);
+    assert_eq!(published.swimlet("Service ns/web").await, Timed(6));
+    assert_eq!(mock.swimlet(DB).await, Timed(6 + 3));
 }
 
 #[tokio::test]
