@@ -21,7 +21,7 @@ mode: observe
 # How long a node must be unreachable before anything is marked: default (1 s, and at least 4 s for the Node),
 # fast (1 s) or cautious (15 s).
 profile: default
-# How long after a failure began the Node and all its pods are marked, from 0s to 5m. Its replicas leave their Services
+# How long after a failure began all pods and then the Node are marked, from 0s to 5m. Its replicas leave their Services
 # without this delay. With less than 40s, an outage that Kubernetes would ignore can evict pods.
 nodeMarkDelay: 40s
 # Label selectors of the pods whose readiness starts a failover, such as ["cnpg.io/podRole=instance", "app=my-database"].

@@ -134,6 +134,9 @@ impl Dated {
             awaits_ms: account.until.map(|until| ms(until.since(now))),
             summary: match account.awaits {
                 Awaits::Nothing => String::new(),
+                Awaits::Write if account.done == Done::Replicas => {
+                    format!("its pods are being marked, and then its Node; {next}")
+                }
                 _ => format!("{}; {next}", done(account.done)),
             },
         })

@@ -431,8 +431,8 @@ const fn describe_outcome(outcome: WriteOutcome) -> &'static str {
     match outcome {
         WriteOutcome::Written => "written",
         WriteOutcome::WouldWrite => "observe mode: not written",
-        WriteOutcome::PodsOnly => "only pods marked: the Node's mark is delayed",
-        WriteOutcome::WouldMarkPods => "observe mode: only pods would be marked",
+        WriteOutcome::PodsOnly => "first step: pods are marked before the Node",
+        WriteOutcome::WouldMarkPods => "observe mode: pods would be marked before the Node",
         WriteOutcome::Superseded => "not written: the Node, its Lease or its policy had changed",
         WriteOutcome::Withdrawn => "not written: withdrawn before its patch was sent",
         WriteOutcome::Late => "not written: too old by the time of its patch",

@@ -176,8 +176,8 @@ catalogue! {
     MODE_NODES = Aggregators Gauge "swimlet_mode_nodes" { "mode": &["enforce", "observe"] } "Nodes by the mode that applies to them.";
     PAUSED = Aggregators Gauge "swimlet_paused" {} "1 while the pause annotation suppresses all marks.";
     BRIEF_MARKS = Aggregators Counter "swimlet_brief_marks_total" {} "Marks of nodes that were back within a minute of their failure, without a reboot.";
-    DECISIONS = Aggregators Counter "swimlet_decisions_total" { "verdict": VERDICTS } "Decisions about nodes, by verdict, except those to mark only replicas.";
-    WRITES = Aggregators Counter "swimlet_condition_writes_total" { "outcome": &["written", "would_write", "pods_only", "would_mark_pods", "aged", "superseded", "conflict", "gone", "failed"] } "Decisions to mark a node or only its replicas, by outcome.";
+    DECISIONS = Aggregators Counter "swimlet_decisions_total" { "verdict": VERDICTS } "Decisions about nodes, by verdict, except those for the first step.";
+    WRITES = Aggregators Counter "swimlet_condition_writes_total" { "outcome": &["written", "would_write", "pods_only", "would_mark_pods", "aged", "superseded", "conflict", "gone", "failed"] } "Decisions to mark a node, by outcome. Each step of a mark has its own.";
     WRITE_TIME = Aggregators Histogram "swimlet_write_seconds" {} "Seconds from a decision until the Node has Ready=Unknown.";
     PODS_MARKED = Aggregators Counter "swimlet_pods_marked_total" {} "Pods on failed nodes that swimlet set to NotReady.";
     PODS_RESTORED = Aggregators Counter "swimlet_pods_restored_total" {} "Replicas that swimlet set Ready again after a brief outage.";

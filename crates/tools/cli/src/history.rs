@@ -209,6 +209,24 @@ impl Overview {
     }
 }
 
+/// Returns the name and the time of the first step. It has no time if the Node's mark followed within a second.
+fn first_step(incident: &Incident) -> (&'static str, Option<u64>) {
+    let is_apart = |first: &u64| {
+        (incident.node_marked_ms).is_none_or(|node| node.saturating_sub(*first) >= 1_000)
+    };
+    let Some(decided) = incident.marked_ms.filter(is_apart) else {
+        return ("decided", None);
+    };
+    // The record does not say which step patched a pod, so the nearer one counts.
+    let node = incident.node_marked_ms.or(incident.kubernetes_ms);
+    let is_replica = |left: &u64| node.is_none_or(|node| *left <= decided.midpoint(node));
+    match incident.pods_left_ms.filter(is_replica) {
+        // The node had no replica, or an earlier release did not record their patch.
+        None if incident.enforced => ("decided", Some(decided)),
+        left => ("replicas", left.or(Some(decided))),
+    }
+}
+
 fn row(incident: &Incident) -> [String; 7] {
     let would = if incident.enforced { "" } else { "would: " };
     let marks = [incident.marked_ms, incident.kubernetes_ms];
@@ -218,17 +236,8 @@ fn row(incident: &Incident) -> [String; 7] {
         0..UNTIMED_MS => "marked".to_owned(),
         _ => age(ms),
     };
-    let is_delayed = incident.marked_ms != incident.node_marked_ms;
-    let first = match incident.pods_left_ms {
-        // The node had no replica, or an earlier release did not record their patch.
-        None if incident.enforced => ("decided", incident.marked_ms),
-        Some(left) if incident.node_marked_ms.is_some_and(|node| node < left) => {
-            ("decided", incident.marked_ms)
-        }
-        left => ("replicas", left.or(incident.marked_ms)),
-    };
     let steps = [
-        (first.0, first.1.filter(|_| is_delayed)),
+        first_step(incident),
         ("restored", incident.pods_restored_ms),
         ("Node", incident.node_marked_ms),
     ];

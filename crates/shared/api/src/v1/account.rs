@@ -48,7 +48,7 @@ pub enum Health {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Marked {
-    /// Its replicas, if it has any.
+    /// Its replicas, if it has any. The second step marks its other pods too, before the Node.
     Replicas,
     /// The Node, by any writer.
     Node,

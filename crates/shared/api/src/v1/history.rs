@@ -53,7 +53,7 @@ pub struct Incident {
     pub planned: bool,
     /// False if swimlet only would have marked.
     pub enforced: bool,
-    /// When swimlet first marked pods. Before `node_marked_ms`, it marks only replicas.
+    /// When swimlet took the first step, which marks the node's replicas if it has any.
     pub marked_ms: Option<u64>,
     /// When the first pod was NotReady by swimlet's patch; null if it patched none.
     pub pods_left_ms: Option<u64>,

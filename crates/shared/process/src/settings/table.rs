@@ -245,7 +245,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         role: For::Aggregator,
         value: "DURATION",
         default: Some("40s"),
-        help: "How long after a failure began the Node and all its pods are marked; at most 5m. Its replicas do not wait for that. With less than 40s, a brief outage can evict pods",
+        help: "How long after a failure began all pods and then the Node are marked; at most 5m. Its replicas do not wait for that. With less than 40s, a brief outage can evict pods",
     },
     Setting {
         key: "wait-for-node-selectors",

@@ -207,6 +207,14 @@ fn a_mark_without_earlier_evidence_gets_no_time() {
             ["decided 2.9 s, Node 40 s", "-", "?"],
         ),
         (
+            json!({ "marked_ms": 2_900, "node_marked_ms": 40_300, "pods_left_ms": 40_100, "enforced": true }),
+            ["decided 2.9 s, Node 40 s", "-", "?"],
+        ),
+        (
+            json!({ "marked_ms": 50_000, "node_marked_ms": 50_300, "pods_left_ms": 50_100, "enforced": true }),
+            ["Node 50 s", "-", "?"],
+        ),
+        (
             json!({ "verdict": "Unreachable", "rule": "Paused", "kubernetes_ms": 45_000 }),
             ["suppressed (Paused)", "45 s", "?"],
         ),

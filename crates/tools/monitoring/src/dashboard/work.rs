@@ -7,7 +7,7 @@ pub(super) const DETECTION: Row = Row {
     panels: &[
         Panel {
             title: "Outcomes of marks",
-            about: "written: marked. would_write: observe mode. pods_only, would_mark_pods: the same for replicas while the Node's mark is delayed. aged: queued too long. superseded: newer data cancelled it. conflict: the Node changed. gone: the Node was deleted. failed: error or timeout.",
+            about: "written: marked. would_write: observe mode. pods_only, would_mark_pods: the same for the first step, which marks replicas. aged: queued too long. superseded: newer data cancelled it. conflict: the Node changed. gone: the Node was deleted. failed: error or timeout.",
             kind: Kind::Stacked,
             unit: Unit::Count,
             width: 8,
