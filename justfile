@@ -22,7 +22,7 @@ chaos *options:
 fast:
     cargo test --workspace --lib --test judge
 
-# List the conditions of the rules and the pod marker whose removal no fast test notices; `just mutants --help` says more.
+# List the conditions of the rules and the pod controller whose removal no fast test notices; `just mutants --help` says more.
 mutants *options:
     tests/mutants/run {{options}}
 
