@@ -5,9 +5,6 @@ kind: ClusterRole
 metadata:
   name: swimlet-endpoints
 rules:
-  - apiGroups: [""]
-    resources: [services]
-    verbs: [get]
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
     verbs: [patch]
