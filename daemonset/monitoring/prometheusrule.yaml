@@ -199,6 +199,16 @@ spec:
             summary: "Failed node {{ $labels.affected_node }} is Ready=Unknown, but its pods are still Ready"
             description: "The pods still receive traffic from their Services, and Kubernetes may never mark them. A pause, a hold, observe mode or API errors keep swimlet from doing so. Run `kubectl swimlet mark-pods`."
             runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletpodspending"
+        - alert: SwimletPodMarkRefused
+          expr: |-
+            max by (cluster, affected_node, affected_pod, refusal) (max_over_time(swimlet_pod_mark_refused[15m]))
+          labels:
+            severity: warning
+            namespace: "swimlet-system"
+          annotations:
+            summary: "swimlet could not mark pod {{ $labels.affected_pod }} of failed node {{ $labels.affected_node }} ({{ $labels.refusal }})"
+            description: "The pod's mark was refused or hung in the last 15 minutes, so the pod stayed in its Services. Check the admission webhooks and policies on pods/status."
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletpodmarkrefused"
         - alert: SwimletMarkNotReverted
           expr: |-
             max by (cluster, affected_node) (swimlet_node_findings{finding="not_reverted"})
