@@ -18,8 +18,9 @@ pub use mark_counter::MarkCounter;
 pub use plugin::kubectl_folder;
 pub use power_loss::{PowerLoss, median};
 pub use release::Release;
+pub use traffic::{Request, Traffic};
 pub use webhook::{Webhook, WebhookFault};
 pub use world::{
-    MESH_PORTS, Mark, Marked, Mode, NAMESPACE, SOON, Setup, World, is_ready, is_write, ready_of,
-    stable_fields,
+    MESH_PORTS, Mark, Marked, Mode, NAMESPACE, PodWrite, SOON, Setup, World, is_ready, is_write,
+    ready_of, stable_fields,
 };

@@ -5,7 +5,9 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::Result;
-use swimlet_rig::{Node, eventually, http_get};
+use swimlet_rig::{Node, eventually};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep, timeout};
@@ -19,24 +21,36 @@ const TIMEOUT: Duration = Duration::from_millis(900);
 const BASELINE: Duration = Duration::from_secs(3);
 
 /// Ten HTTP requests a second, each on a new connection, from a node's network.
-pub(crate) struct Traffic {
+pub struct Traffic {
     stop: oneshot::Sender<()>,
     client: JoinHandle<Result<Vec<Request>>>,
 }
 
-pub(crate) struct Request {
-    pub(crate) sent: Instant,
-    pub(crate) failed: bool,
+/// One request of [`Traffic`].
+#[derive(Debug)]
+pub struct Request {
+    /// When it was sent.
+    pub sent: Instant,
+    /// Whether it got no response in time.
+    pub failed: bool,
 }
 
 impl Traffic {
-    pub(crate) fn start(from: &Node, service: SocketAddr) -> Self {
+    /// Starts requests that time out within a second.
+    #[must_use]
+    pub fn start(from: &Node, service: SocketAddr) -> Self {
+        Self::with_timeout(from, service, TIMEOUT)
+    }
+
+    /// Starts requests that wait this long for their response.
+    #[must_use]
+    pub fn with_timeout(from: &Node, service: SocketAddr, limit: Duration) -> Self {
         let (stop, stopped) = oneshot::channel();
         let client = from.in_network(move || {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .build()?;
-            Ok(runtime.block_on(send(service, stopped)))
+            Ok(runtime.block_on(send(service, limit, stopped)))
         });
         Self {
             stop,
@@ -45,7 +59,7 @@ impl Traffic {
     }
 
     /// Waits until all requests succeed for a while.
-    pub(crate) async fn wait_until_served(from: &Node, service: SocketAddr) {
+    pub async fn wait_until_served(from: &Node, service: SocketAddr) {
         eventually(2 * SOON, "all requests to succeed", async || {
             let traffic = Self::start(from, service);
             sleep(BASELINE).await;
@@ -57,13 +71,18 @@ impl Traffic {
     }
 
     /// Waits for the requests in flight, and returns all.
-    pub(crate) fn finish(self) -> Vec<Request> {
+    #[must_use]
+    pub fn finish(self) -> Vec<Request> {
         drop(self.stop);
         self.client.join().unwrap().unwrap()
     }
 }
 
-async fn send(service: SocketAddr, mut stopped: oneshot::Receiver<()>) -> Vec<Request> {
+async fn send(
+    service: SocketAddr,
+    limit: Duration,
+    mut stopped: oneshot::Receiver<()>,
+) -> Vec<Request> {
     let mut requests = JoinSet::new();
     let mut ticks = interval(INTERVAL);
     loop {
@@ -71,10 +90,17 @@ async fn send(service: SocketAddr, mut stopped: oneshot::Receiver<()>) -> Vec<Re
             _ = &mut stopped => return requests.join_all().await,
             _ = ticks.tick() => requests.spawn(async move {
                 let sent = Instant::now();
-                let answer = timeout(TIMEOUT, http_get(service, "/")).await;
+                let answer = timeout(limit, get(service)).await;
                 let is_answered = matches!(answer, Ok(Ok(text)) if text.starts_with("HTTP/"));
                 Request { sent, failed: !is_answered }
             }),
         };
     }
+}
+
+async fn get(service: SocketAddr) -> Result<String> {
+    let (mut stream, mut text) = (TcpStream::connect(service).await?, String::new());
+    stream.write_all(b"GET / HTTP/1.0\r\n\r\n").await?;
+    stream.read_to_string(&mut text).await?;
+    Ok(text)
 }

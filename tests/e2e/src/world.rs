@@ -20,7 +20,7 @@ mod members;
 mod workloads;
 
 pub use install::{Mode, Setup};
-pub use marks::{Mark, Marked};
+pub use marks::{Mark, Marked, PodWrite};
 pub use workloads::is_ready;
 
 /// A generous deadline: the machine that runs this is shared.

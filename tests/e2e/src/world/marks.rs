@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::NodeCondition;
+use k8s_openapi::api::core::v1::{NodeCondition, Pod};
 use kube::Api;
 use serde_json::Value;
 use swimlet_rig::{AuditEvent, Node, consistently, eventually};
@@ -58,7 +58,34 @@ impl Mark {
     }
 }
 
+/// A status that a client stored in a pod.
+#[derive(Clone, Debug)]
+pub struct PodWrite {
+    /// When the API server answered.
+    pub at: Timestamp,
+    /// Whether the client was swimlet.
+    pub is_ours: bool,
+    /// The pod afterwards.
+    pub pod: Pod,
+}
+
 impl World {
+    /// The statuses that all clients have stored since then in the pods of that node, oldest first.
+    pub fn pod_writes(&self, node: &Node, since: Timestamp) -> Vec<PodWrite> {
+        let is_stored = |event: &AuditEvent| {
+            let is_there = |pod: &Value| pod["spec"]["nodeName"] == node.name();
+            (event.subresource == "status" && event.reached_stage > since)
+                && event.response.as_ref().is_some_and(is_there)
+        };
+        let write = |event: AuditEvent| PodWrite {
+            at: event.reached_stage,
+            is_ours: event.user_agent.starts_with("swimlet/"),
+            pod: serde_json::from_value(event.response.unwrap()).unwrap(),
+        };
+        let events = self.audit_where(is_stored).unwrap();
+        events.into_iter().map(write).collect()
+    }
+
     /// Every write of swimlet to Nodes and pods except heartbeat requests, and every Event `NodeMarkDelayed`.
     /// It includes failed ones.
     pub fn marking_writes(&self) -> Vec<AuditEvent> {

@@ -8,7 +8,7 @@ use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::{Pod, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::{Api, ListParams, Patch, PatchParams, PostParams};
-use serde_json::json;
+use serde_json::{Value, json};
 use swimlet_rig::{BUSYBOX_IMAGE, Node, eventually};
 
 use super::{SOON, World};
@@ -53,11 +53,32 @@ impl World {
         self.web_service().await
     }
 
+    /// Runs `kubectl apply` on these objects.
+    pub async fn apply_all(&self, objects: &[Value]) {
+        let list = json!({"apiVersion": "v1", "kind": "List", "items": objects});
+        self.apply(&list).await.unwrap();
+    }
+
+    /// Creates a `ValidatingAdmissionPolicy` with this spec, and a binding that denies what violates it.
+    pub async fn deny(&self, name: &str, policy: Value) {
+        let binding = json!({"policyName": name, "validationActions": ["Deny"]});
+        let objects = [("Policy", policy), ("PolicyBinding", binding)].map(|(kind, spec)| {
+            json!({"apiVersion": "admissionregistration.k8s.io/v1",
+                "kind": format!("ValidatingAdmission{kind}"), "metadata": {"name": name}, "spec": spec})
+        });
+        self.apply_all(&objects).await;
+    }
+
     /// The address of the Service `web`.
     pub async fn web_service(&self) -> SocketAddr {
+        self.service_address(SERVICE).await
+    }
+
+    /// The address of port 80 of a Service.
+    pub async fn service_address(&self, name: &str) -> SocketAddr {
         let services = Api::<Service>::namespaced(self.client.clone(), "default");
         let address = services
-            .get(SERVICE)
+            .get(name)
             .await
             .unwrap()
             .spec

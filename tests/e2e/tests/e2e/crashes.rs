@@ -60,9 +60,17 @@ pub(crate) async fn worker_crashes(world: World) -> World {
         .wait_event("Node", &name, "NodeUnreachableFromPeers")
         .await;
     assert_eq!(event.type_.as_deref(), Some("Warning"));
-    world
+    let event = world.wait_event("Node", &name, "NodeNotReady").await;
+    let as_kubernetes = format!("Node {name} status is now: NodeNotReady");
+    assert_eq!(event.note, Some(as_kubernetes));
+    let event = world
         .wait_event("Pod", &format!("web-{name}"), "NodeNotReady")
         .await;
+    let note = event.note.unwrap();
+    assert!(
+        note.contains("swimlet") && note.contains("Services"),
+        "{note}"
+    );
     assert_only_mark_is_on_time(&world, &name, crashed);
     world.power_on_and_rejoin(&node).await;
     let reboot = json!({ "outcome": "failure", "enforced": true, "open": false });

@@ -24,12 +24,7 @@ pub(crate) async fn cluster(mut setup: Setup) -> World {
             "operations": ["*"], "resources": ["secrets"]}]},
         "validations": [{"expression": format!("request.userInfo.username != '{account}'")}],
     });
-    let binding = json!({"policyName": "no-ca", "validationActions": ["Deny"]});
-    for (kind, spec) in [("Policy", policy), ("PolicyBinding", binding)] {
-        let object = json!({"apiVersion": "admissionregistration.k8s.io/v1",
-            "kind": format!("ValidatingAdmission{kind}"), "metadata": {"name": "no-ca"}, "spec": spec});
-        world.apply(&object).await.unwrap();
-    }
+    world.deny("no-ca", policy).await;
     let early_doctor = async {
         let found = wait_doctor_check(&world, "aggregators", "the aggregator is starting").await;
         eprintln!("{found:#}");

@@ -38,6 +38,8 @@ pub(crate) async fn steady_state(world: World) -> World {
             "{} {} by {}",
             event.verb, event.uri, event.user
         );
+        // Services are read only for a failed node.
+        assert!(!by_swimlet || event.resource != "services", "{event:?}");
         assert!(
             event.user != "system:anonymous" || event.uri.starts_with("/readyz"),
             "{event:?}"

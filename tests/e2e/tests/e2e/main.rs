@@ -24,6 +24,7 @@ mod kubeadm;
 mod kubernetes_parity;
 mod lease_settings;
 mod leases_off;
+mod many_pods;
 mod mark_delay;
 mod node_requests;
 mod observe;
@@ -40,6 +41,8 @@ mod repair;
 mod restores;
 mod revocation;
 mod rollbacks;
+mod second_step;
+mod services;
 mod slow_etcd;
 mod slow_leases;
 mod stage;
@@ -55,6 +58,7 @@ use swimlet_e2e::{Mode, Setup, World};
 
 use connections::{closed, kept};
 use defaults::{failovers, isolation, pauses, power_losses, ready_pods};
+use second_step::Interruption;
 use stage::{Scenario, Stage};
 use virtual_machine::Leases;
 
@@ -131,6 +135,22 @@ const STAGES: &[Stage] = stages! {
     }
     defaults::cluster(leases_off::setup(6)) => {
         "full_defaults_with_leases_off_a_node_is_marked_within_45_s": power_losses::with_leases_off,
+    }
+
+    // The part `pods`.
+    second_step::cluster() => {
+        "full_pods_behind_a_slow_webhook_or_a_policy_leave_no_later_than_with_kubernetes": second_step::webhook_and_policy,
+        "full_pods_leave_in_time_after_a_pause_in_the_second_step": |world| second_step::interrupted(world, Interruption::Pause),
+        "full_pods_leave_in_time_after_a_hold_in_the_second_step": |world| second_step::interrupted(world, Interruption::Hold),
+        "full_pods_leave_in_time_after_a_change_to_observe_in_the_second_step": |world| second_step::interrupted(world, Interruption::Observe),
+        "full_pods_leave_in_time_after_an_uninstall_in_the_second_step": |world| second_step::interrupted(world, Interruption::Uninstall),
+    }
+    services::cluster() => {
+        "full_pods_of_leader_only_and_node_local_services_lose_no_request": services::unplugged,
+        "full_pods_whose_probes_fail_in_a_pause_do_not_stay_ready": services::probes_fail,
+        "full_pods_are_not_evicted_by_a_drain_in_a_pause": services::drain,
+        "full_pods_are_restored_by_the_next_leader_within_3_s": services::leader_changes,
+        "full_pods_leave_once_another_host_of_their_service_returns": services::two_hosts,
     }
 
     // The part `guides`.
@@ -277,6 +297,10 @@ const STAGES: &[Stage] = stages! {
     // The part `timings`.
     control_plane::with_cleaner() => {
         "full_timing_control_plane_losses_requests_recover_in_9_s_and_watches_in_11_s": control_plane::repeated_losses,
+    }
+    many_pods::cluster() => {
+        "full_timing_100_replicas_are_marked_in_6_s_and_restored_in_3_s": many_pods::pause,
+        "full_timing_100_replicas_are_restored_in_3_s_if_their_host_returns_during_the_marks": many_pods::return_during_the_marks,
     }
     without_bmc::cluster() => {
         "full_without_bmc_the_guides_recipes_are_valid": without_bmc::recipes_are_valid,

@@ -1,72 +1,69 @@
 //! By default, a failed node's replicas leave their Services first. Its Node and its other pods follow after 40 s.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
-use kube::{Api, ResourceExt};
-use swimlet_e2e::{MarkCounter, SOON, World};
-use swimlet_protocol::Role;
+use kube::Api;
+use swimlet_e2e::{MarkCounter, Marked, SOON, World};
 use swimlet_rig::{Node, eventually};
-use tokio::time::Instant;
+
+use crate::services::{self, REPLICAS, wait_set_to, workloads_of};
 
 /// No Node is marked sooner after its failure.
 pub(crate) const MARKED_FROM: Duration = Duration::from_secs(35);
 
-/// A host is paused until its replica has left the Service. The leader restores it, and the Node never changes.
+/// A host is paused until its replicas have left their Services. The leader restores them, and the Node never changes.
 pub(crate) async fn pause(world: World) -> World {
     let node = world.victim(0);
-    world.deploy_web_servers(world.workers()).await;
+    services::deploy(&world).await;
     let (marks, since) = (MarkCounter::start(&world), Timestamp::now());
     node.suspend().unwrap();
     world.wait_endpoint(&node, false).await;
-    // Otherwise the kubelet may restore the pod before the leader does.
+    wait_set_to(&world, "False", since, REPLICAS).await;
+    // Otherwise the kubelet may restore the pods before the leader does.
     node.block_root_from(world.address()).unwrap();
     node.resume().unwrap();
     world.wait_endpoint(&node, true).await;
+    wait_set_to(&world, "True", since, REPLICAS).await;
     node.clear_firewall().unwrap();
-    for status in ["False", "True"] {
-        assert_eq!(world.pods_set_to(status, since), only_replica(&node));
-    }
     let event = world
         .wait_event("Node", node.name(), "NodeMarkDelayed")
         .await;
     assert_eq!(event.type_.as_deref(), Some("Warning"));
     world.wait_healthy().await;
+    wait_set_to(&world, "False", since, REPLICAS).await;
     marks.assert_at_most(&world, &[(node.name(), 0)]);
     world
 }
 
-/// The other worker loses power. Its agent's pod is no replica, and so waits for the Node.
+/// The other worker loses power. The second step marks its other pods, and then its Node.
 pub(crate) async fn crash(world: World) -> World {
     let node = world.victim(1);
-    if world.nodes_with_ready_endpoints().await.unwrap().is_empty() {
-        world.deploy_web_servers(world.workers()).await;
-    }
-    let agent = world.pod(Role::Agent, &node).await.unwrap().name_any();
-    let (marks, since, crashed) = (MarkCounter::start(&world), Timestamp::now(), Instant::now());
+    services::deploy(&world).await;
+    let (marks, since) = (MarkCounter::start(&world), Timestamp::now());
     world.cut_power(&node);
-    world.wait_endpoint(&node, false).await;
-    let left = crashed.elapsed();
-    assert_eq!(world.pods_set_to("False", since), only_replica(&node));
-    marks.assert_at_most(&world, &[(node.name(), 0)]);
-
     world.wait_marked(node.name()).await;
-    let marked = crashed.elapsed();
-    eprintln!("the replica left after {left:.1?}, and the Node was marked after {marked:.1?}");
+    let (mut replicas, mut others, mut marked) = (Vec::new(), Vec::new(), Duration::ZERO);
+    for mark in world.marks().into_iter().filter(|mark| mark.at > since) {
+        let took = mark.at.duration_since(since).unsigned_abs();
+        match mark.what {
+            Marked::Pod(name) if took < MARKED_FROM => replicas.push(name),
+            Marked::Pod(name) if marked.is_zero() => others.push(name),
+            Marked::Pod(name) => panic!("{name} was marked after its Node"),
+            Marked::Node => marked = took,
+            Marked::Event => {}
+        }
+    }
     assert!(marked >= MARKED_FROM, "{marked:?}");
-    let follows = async || Ok(world.pods_set_to("False", since).take(&agent));
-    eventually(SOON, "the mark of the other pod", follows)
-        .await
-        .unwrap();
+    assert_eq!(workloads_of(replicas), "green ingress web");
+    assert_eq!(
+        workloads_of(others),
+        "critical leader local swimlet unserved"
+    );
     // The paused node's delay has run out by now too.
     marks.assert_at_most(&world, &[(node.name(), 1)]);
     world
-}
-
-fn only_replica(node: &Node) -> BTreeSet<String> {
-    BTreeSet::from([format!("web-{}", node.name())])
 }
 
 /// Kubernetes counts its grace period from the last renewal, so it marks no Node within 50 s of this.

@@ -99,8 +99,7 @@ async fn deploy(world: &World) {
         let name = format!("only-{worker}");
         items.extend([workload("Deployment", &name, &[worker]), service(&name)]);
     }
-    let list = json!({"apiVersion": "v1", "kind": "List", "items": items});
-    world.apply(&list).await.unwrap();
+    world.apply_all(&items).await;
     world
         .kubectl("annotate service web service.kubernetes.io/topology-mode=Auto")
         .await;
@@ -116,7 +115,7 @@ async fn deploy(world: &World) {
 }
 
 /// A workload with one pod on each of `hosts`.
-fn workload(kind: &str, name: &str, hosts: &[&str]) -> Value {
+pub(crate) fn workload(kind: &str, name: &str, hosts: &[&str]) -> Value {
     let (labels, mut affinity) = (json!({"app": name}), on_hosts("In", hosts));
     affinity["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"] = json!([{"labelSelector": {"matchLabels": labels}, "topologyKey": "kubernetes.io/hostname"}]);
     let pod = json!({"metadata": {"labels": labels}, "spec": {
@@ -130,17 +129,17 @@ fn workload(kind: &str, name: &str, hosts: &[&str]) -> Value {
     json!({"apiVersion": "apps/v1", "kind": kind, "metadata": {"name": name}, "spec": spec})
 }
 
-fn service(name: &str) -> Value {
+pub(crate) fn service(name: &str) -> Value {
     let spec = json!({"selector": {"app": name}, "ports": [{"port": 80}]});
     json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": spec})
 }
 
-async fn pods(world: &World, params: &ListParams) -> Vec<Pod> {
+pub(crate) async fn pods(world: &World, params: &ListParams) -> Vec<Pod> {
     let pods = Api::<Pod>::namespaced(world.client.clone(), "default");
     pods.list(params).await.unwrap().items
 }
 
-async fn wait_for_pods(world: &World, ready: usize, unready: usize) {
+pub(crate) async fn wait_for_pods(world: &World, ready: usize, unready: usize) {
     let are_there = async || {
         let all = pods(world, &ListParams::default()).await;
         let found = (all.iter().filter(|pod| is_ready(pod)).count(), all.len());
@@ -161,7 +160,7 @@ async fn replicas_on(world: &World, node: &Node) -> BTreeSet<String> {
     replicas.iter().map(ResourceExt::name_any).collect()
 }
 
-async fn slices(world: &World, service_is: &str) -> Vec<EndpointSlice> {
+pub(crate) async fn slices(world: &World, service_is: &str) -> Vec<EndpointSlice> {
     let slices = Api::<EndpointSlice>::namespaced(world.client.clone(), "default");
     let params = ListParams::default().labels(&format!("kubernetes.io/service-name{service_is}"));
     slices.list(&params).await.unwrap().items

@@ -15,7 +15,7 @@ use crate::pause::annotate_lease;
 /// Kubernetes alone marks no pod sooner after the last renewal.
 const GRACE_PERIOD: Duration = Duration::from_secs(50);
 /// It takes up to 5 s longer, because it checks the Leases that often, and then a moment for its writes.
-const KUBERNETES_MARKS_BY: Duration = Duration::from_secs(57);
+pub(crate) const KUBERNETES_MARKS_BY: Duration = Duration::from_secs(57);
 /// Longer than a Lease's period, so that the kubelet renews it on waking.
 const PAUSE: Duration = Duration::from_secs(12);
 
@@ -82,12 +82,7 @@ async fn deny_node_status(world: &World, node: &Node) {
             "operations": ["UPDATE"], "resources": ["nodes/status"]}]},
         "validations": [{"expression": format!("request.userInfo.username != '{kubelet}' && !request.dryRun")}],
     });
-    let binding = json!({"policyName": "no-node-status", "validationActions": ["Deny"]});
-    for (kind, spec) in [("Policy", policy), ("PolicyBinding", binding)] {
-        let object = json!({"apiVersion": "admissionregistration.k8s.io/v1",
-            "kind": format!("ValidatingAdmission{kind}"), "metadata": {"name": "no-node-status"}, "spec": spec});
-        world.apply(&object).await.unwrap();
-    }
+    world.deny("no-node-status", policy).await;
     // A kubelet may not make the read that precedes kubectl's patch, so the policy denies dry runs too.
     let update = format!(
         "patch node {} --subresource=status --dry-run=server -p {{}}",

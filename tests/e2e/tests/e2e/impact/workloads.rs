@@ -24,11 +24,6 @@ pub(super) const WORKLOADS: [(&str, &str); 8] = [
     ("Deployment", "guarded"),
 ];
 
-async fn apply(world: &World, objects: &[Value]) {
-    let list = json!({"apiVersion": "v1", "kind": "List", "items": objects});
-    world.apply(&list).await.unwrap();
-}
-
 pub(super) async fn create(world: &World) {
     world.control_plane.install_csi_driver().await.unwrap();
     world.kubectl(&format!("cordon {SPARE}")).await;
@@ -57,17 +52,17 @@ pub(super) async fn create(world: &World) {
         deployment("guarded", 1, with_toleration(5, idle_pod())),
         elected_deployment(30),
     ];
-    apply(
-        world,
-        &[
-            &local[..],
-            &bound_claim("attached"),
-            &workloads,
-            &webhook_objects(),
-        ]
-        .concat(),
-    )
-    .await;
+    world
+        .apply_all(
+            &[
+                &local[..],
+                &bound_claim("attached"),
+                &workloads,
+                &webhook_objects(),
+            ]
+            .concat(),
+        )
+        .await;
 }
 
 /// Makes the changes that `impact` describes in words.
@@ -80,7 +75,9 @@ pub(super) async fn apply_other_changes(world: &World) {
         elected_deployment(15),
         deployment("local", 1, pod_with_volume("moved")),
     ];
-    apply(world, &[&bound_claim("moved")[..], &changed].concat()).await;
+    world
+        .apply_all(&[&bound_claim("moved")[..], &changed].concat())
+        .await;
 }
 
 /// Restarts all workloads, with the first replica and the leader on the victim.
