@@ -59,7 +59,7 @@ async fn a_pod_whose_mark_is_refused_is_named_until_it_is_marked() {
     let answer = Answer::json(StatusCode::FORBIDDEN, &denial);
     place
         .fake_api
-        .answer_all(marks.namespace("default"), answer);
+        .answer_all(marks.namespace("default").user_agent("swimlet/"), answer);
     let place = leader_after_a_failure(place, &[]).await;
     let series = r#"swimlet_pod_mark_refused{affected_node="dead",affected_pod="default/dead",refusal="denied"} 1"#;
     let is_exported = |place: &Place| raw(&place.address, "/metrics", "").contains(series);
