@@ -1,4 +1,4 @@
-//! What a leader's reads of 150,000 endpoints on 5,000 Nodes cost, however they are spread over Services.
+//! What a leader's reads of 150,000 endpoints cost, however they are spread over Services.
 //!
 //! ```sh
 //! cargo test --workspace --test contract memory -- --ignored --test-threads=1
@@ -25,10 +25,11 @@ use crate::support::{our_requests, value};
 /// In the leader's process, this variable has the API server's URL and the number of pods to mark.
 pub(crate) const LEADER: &str = "SWIMLET_MEMORY_LEADER";
 const ENDPOINTS: usize = 150_000;
-const NODES: usize = 5_000;
+/// The most for the default size. Its request leaves less room than that of `large`.
+const NODES: usize = 1_000;
 /// The EndpointSlice controller's default.
 const ENDPOINTS_PER_SLICE: usize = 100;
-/// Half of what an aggregator of the default size requests. A cluster of this size requests 512 MiB.
+/// Half of what an aggregator of the default size requests.
 const GROWTH_MAX_MIB: u64 = 32;
 
 pub(crate) async fn one_service(server: Server) {
@@ -68,13 +69,13 @@ async fn measure(server: Server, namespaces: usize, services_each: usize) {
     let lists =
         ["services", "endpointslices"].map(|it| our_requests(&server, it, "", Verb::List).len());
     println!(
-        "{before} MiB resident before, {peak} at the peak and {after} at the end; {} lists of Services and {} of slices",
+        "{before} MiB before, {peak} at the peak and {after} at the end; {} lists of Services and {} of slices",
         lists[0], lists[1],
     );
     assert!(peak - before <= GROWTH_MAX_MIB);
 }
 
-/// Runs the first step on the failed nodes, and prints the resident MiB before, at the peak and at the end.
+/// Runs the first step on the failed nodes, and prints its memory in MiB before, at the peak and at the end.
 pub(crate) async fn lead(task: &str) {
     let (url, namespaces) = task.split_once(' ').unwrap();
     let namespaces: u64 = namespaces.parse().unwrap();
@@ -99,11 +100,14 @@ pub(crate) async fn lead(task: &str) {
     println!("{}", json!([before, peak, after]));
 }
 
+/// Leaves out the executable's pages, of which a debug build has many.
 fn resident_mib(field: &str) -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
-    let line = status.lines().find(|line| line.starts_with(field)).unwrap();
-    let kib: u64 = line.split_whitespace().nth(1).unwrap().parse().unwrap();
-    kib / 1_024
+    let kib = |field: &str| -> u64 {
+        let line = status.lines().find(|line| line.starts_with(field)).unwrap();
+        line.split_whitespace().nth(1).unwrap().parse().unwrap()
+    };
+    (kib(field) - kib("RssFile")) / 1_024
 }
 
 fn node_name(index: usize) -> String {
