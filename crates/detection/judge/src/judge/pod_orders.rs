@@ -192,12 +192,14 @@ impl Judge {
             .is_some_and(|since| !kubelet_fails || self.now.since(since) < SPARED_FOR)
     }
 
-    /// A restore needs a Ready Node: Kubernetes then marks the pods again if swimlet does not.
+    /// A restore needs a Ready Node: Kubernetes then marks the pods again if swimlet does not. After a pause of over
+    /// 30 s, a kubelet may report `Ready=False` until it has checked its runtime again.
     fn review_restore(&mut self, slot: Slot) {
         let (now, node) = (self.now, &mut self.world.nodes[slot]);
-        if !self.leadership.is_leader() || !node.is_ready() || node.has_own_unknown() {
+        if !self.leadership.is_leader() || node.is_unknown() || node.has_own_unknown() {
             node.restore = Restore::NotNeeded;
         } else if node.case.is_some()
+            || !node.is_ready()
             || node.has_any_mark()
             || !node.is_alive(now)
             || node.checks.kubelet_fails_since().is_some()

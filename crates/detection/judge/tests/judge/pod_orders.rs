@@ -166,6 +166,17 @@ fn the_order_tells_how_long_the_agents_process_has_been_known() {
 }
 
 #[test]
+fn a_restore_waits_for_a_kubelet_that_first_reports_that_it_is_not_ready() {
+    let mut cluster = after_a_crash(Mode::Enforce);
+    (cluster.host("n3").power, cluster.host("n3").reports_status) = (true, false);
+    cluster.report_status("n3", ReadyStatus::False);
+    cluster.run(secs(10));
+    assert!(!has_had(&cluster, Restore));
+    cluster.report_status("n3", ReadyStatus::True);
+    cluster.run_until(secs(2), |cluster| cluster.order("n3") == Restore);
+}
+
+#[test]
 fn restored_pods_are_watched_for_15_s() {
     let mut cluster = after_a_crash(Mode::Enforce);
     cluster.host("n3").power = true;
