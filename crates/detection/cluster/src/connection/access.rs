@@ -46,6 +46,18 @@ pub struct Access {
 }
 
 impl Access {
+    /// A permission in all namespaces.
+    pub(crate) fn in_group(
+        verb: &'static str,
+        group: &'static str,
+        resource: &'static str,
+    ) -> Self {
+        Self {
+            group,
+            ..Self::cluster(verb, resource, "")
+        }
+    }
+
     fn cluster(verb: &'static str, resource: &'static str, subresource: &'static str) -> Self {
         Self {
             verb,
@@ -121,10 +133,7 @@ fn needed_with(config: &KubeClientConfig, pools: &Summaries) -> Vec<Access> {
         Access::lease("update", namespace, Some(lease)),
         // RBAC cannot restrict `create` by name, because the name is unknown at authorization time.
         Access::lease("create", namespace, None),
-        Access {
-            group: "events.k8s.io",
-            ..Access::cluster("create", "events", "")
-        },
+        Access::in_group("create", "events.k8s.io", "events"),
     ];
     let mut pools = pools.iter().flat_map(|pools| pools.iter());
     if config.mode == Mode::Enforce || pools.any(|pool| pool.mode == Mode::Enforce) {
@@ -136,10 +145,11 @@ fn needed_with(config: &KubeClientConfig, pools: &Summaries) -> Vec<Access> {
         ]);
     }
     if let Some(ca) = &config.ca {
-        needed.push(Access {
-            group: "authentication.k8s.io",
-            ..Access::cluster("create", "tokenreviews", "")
-        });
+        needed.push(Access::in_group(
+            "create",
+            "authentication.k8s.io",
+            "tokenreviews",
+        ));
         let object = |verb, resource| Access {
             namespace: Some(namespace.clone()),
             name: Some(ca.clone()),

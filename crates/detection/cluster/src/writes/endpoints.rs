@@ -41,18 +41,10 @@ const BLOCKED_POLL: Duration = Duration::from_millis(250);
 /// Returns the permissions that marking endpoints needs. Everything else works without them.
 #[must_use]
 pub fn needed_permissions() -> Vec<Access> {
-    let access = |verb, group, resource| Access {
-        verb,
-        group,
-        resource,
-        subresource: "",
-        namespace: None,
-        name: None,
-    };
     vec![
-        access("list", "", "services"),
-        access("list", "discovery.k8s.io", "endpointslices"),
-        access("patch", "discovery.k8s.io", "endpointslices"),
+        Access::in_group("list", "", "services"),
+        Access::in_group("list", "discovery.k8s.io", "endpointslices"),
+        Access::in_group("patch", "discovery.k8s.io", "endpointslices"),
     ]
 }
 

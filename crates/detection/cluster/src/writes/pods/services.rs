@@ -56,18 +56,10 @@ pub(super) struct Reads {
 /// Returns the permissions for these reads. Without them, pods wait for their Node.
 #[must_use]
 pub fn needed_permissions() -> Vec<Access> {
-    let access = |verb, group, resource| Access {
-        verb,
-        group,
-        resource,
-        subresource: "",
-        namespace: None,
-        name: None,
-    };
     vec![
-        access("list", "", "services"),
-        access("list", "discovery.k8s.io", "endpointslices"),
-        access("get", "apps", "daemonsets"),
+        Access::in_group("list", "", "services"),
+        Access::in_group("list", "discovery.k8s.io", "endpointslices"),
+        Access::in_group("get", "apps", "daemonsets"),
     ]
 }
 
