@@ -90,7 +90,7 @@ pub(crate) async fn wait_set_to(world: &World, status: &str, since: Timestamp, w
     eventually(SOON, &what, are_set).await.unwrap();
 }
 
-/// Waits until all of the node's pods that were written since then are Ready. Returns when the last became so.
+/// Waits until all of the node's pods that were patched since then are Ready. Returns when the last became so.
 pub(crate) async fn wait_restored(world: &World, node: &Node, since: Timestamp) -> Timestamp {
     let restored = eventually(SOON, "the pods to be Ready again", async || {
         let mut back = BTreeMap::new();
