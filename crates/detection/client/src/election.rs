@@ -144,6 +144,8 @@ pub struct Election {
 struct Observed {
     record: Record,
     changed: Moment,
+    /// Whether it is the first record that this process has read.
+    is_first: bool,
 }
 
 /// The call that is due at `next_try`.
@@ -439,8 +441,7 @@ impl Election {
     }
 
     fn may_take(&self, now: Moment) -> bool {
-        self.record().is_some_and(|record| record.holder.is_empty())
-            || self.expires().is_some_and(|expires| expires <= now)
+        self.expires().is_some_and(|expires| expires <= now)
     }
 
     /// Whether a quorum finds the host of the Lease's holder silent.
@@ -453,14 +454,19 @@ impl Election {
     }
 
     /// Returns when the observed record may be taken over.
+    ///
+    /// A new process lets the others read a released Lease first, because only they can restore the pods that
+    /// were marked before it started.
     fn expires(&self) -> Option<Moment> {
-        let Observed { record, changed } = self.observed.as_ref()?;
-        let missed_renewal = self.timing.retry * 3 / 2;
-        Some(if self.suspects_holder() {
-            *changed + record.duration.min(missed_renewal)
-        } else {
-            *changed + record.duration
-        })
+        let observed = self.observed.as_ref()?;
+        let (record, retry) = (&observed.record, self.timing.retry);
+        let valid_for = match (record.holder.is_empty(), observed.is_first) {
+            (true, true) => 2 * retry,
+            (true, false) => Duration::ZERO,
+            _ if self.suspects_holder() => record.duration.min(retry * 3 / 2),
+            _ => record.duration,
+        };
+        Some(observed.changed + valid_for)
     }
 
     /// The time until the next read, which is shorter while a change of leader is due.
@@ -470,11 +476,13 @@ impl Election {
     }
 
     fn observe(&mut self, now: Moment, record: Record) {
-        let changed = match &self.observed {
-            Some(observed) if observed.record == record => observed.changed,
-            _ => now,
-        };
-        self.observed = Some(Observed { record, changed });
+        if self.record() != Some(&record) {
+            self.observed = Some(Observed {
+                record,
+                changed: now,
+                is_first: self.observed.is_none(),
+            });
+        }
     }
 
     fn failed(&mut self, now: Moment, after: Option<Duration>) {

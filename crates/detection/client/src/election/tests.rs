@@ -328,6 +328,29 @@ fn a_stopped_leader_releases_the_lease_and_is_replaced_within_seconds() {
     }
 }
 
+/// Restarts the leader 0.2 s after its release. Returns whether the new process leads next.
+fn restarted_leader_leads_again(candidates: usize, seed: u64) -> bool {
+    let mut simulation = Simulation::new(candidates, seed);
+    simulation.run(Duration::from_secs(20));
+    let leader = simulation.leader().unwrap();
+    let process = &mut simulation.processes[leader];
+    process.election.stop(simulation.now + process.ahead);
+    simulation.run(Duration::from_millis(200));
+    let process = &mut simulation.processes[leader];
+    let now = simulation.now + process.ahead;
+    process.election = Election::new(now, process.me.clone(), Timing::DEFAULT, seed);
+    simulation.run_until_leader(Duration::from_secs(5));
+    simulation.leader() == Some(leader)
+}
+
+#[test]
+fn a_restarted_leader_takes_its_released_lease_only_if_no_other_candidate_does() {
+    for seed in 0..20 {
+        assert!(!restarted_leader_leads_again(2, seed), "seed {seed}");
+        assert!(restarted_leader_leads_again(1, seed), "seed {seed}");
+    }
+}
+
 #[test]
 fn a_leader_that_steps_down_is_replaced_by_another_candidate() {
     let mut simulation = Simulation::new(3, 1);
