@@ -65,8 +65,10 @@ pub(crate) struct Node {
     draining_since: Option<Moment>,
     /// When the agent's current process was first known.
     pub(crate) agent_known_since: Moment,
-    /// When its kubelet may last have begun to revert marks: a pod was reverted, its host returned, or the API server did.
+    /// When its kubelet may last have begun to revert marks: a pod was reverted, or its host returned.
     pub(crate) reverting_at: Option<Moment>,
+    /// When the first long API outage ended since its Node's mark or its host's return. It could revert nothing before.
+    pub(crate) outage_ended_at: Option<Moment>,
     /// When a device last proved that the machine was off.
     proven_off_at: Option<Moment>,
     /// When its evidence last restarted, because this process may have missed a sign of life.
@@ -134,6 +136,7 @@ impl Node {
             draining_since: None,
             agent_known_since: now,
             reverting_at: None,
+            outage_ended_at: None,
             proven_off_at: None,
             resumed_at: None,
             marks: Marks::default(),
@@ -351,7 +354,7 @@ impl Node {
 
     /// Whether its kubelet may be running, and has not had the time to show that.
     pub(crate) fn are_pods_spared(&self, now: Moment) -> bool {
-        self.reverting_at.is_younger(now, REVERTS_WITHIN)
+        latest([self.reverting_at, self.outage_ended_at]).is_younger(now, REVERTS_WITHIN)
     }
 
     /// Whether its host is back, and its kubelet is late in reverting the Node's mark. Only a default Lease then

@@ -160,9 +160,9 @@ impl Judge {
     fn review_reverts(&mut self, slot: Slot, marks: Option<PodOrder>) {
         let node = &mut self.world.nodes[slot];
         if node.has_own_unknown() && node.pod_order.marks() && marks.is_none() {
-            node.reverting_at = Some(self.now);
+            (node.reverting_at, node.outage_ended_at) = (Some(self.now), None);
         } else if !node.is_unknown() && !node.has_own_unknown() && node.marks.pods().is_none() {
-            node.reverting_at = None;
+            (node.reverting_at, node.outage_ended_at) = (None, None);
         }
     }
 

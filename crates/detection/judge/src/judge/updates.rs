@@ -161,7 +161,7 @@ impl Judge {
                 // A kubelet that has recovered could not revert its mark. Only one outage counts, so that a flapping
                 // API server does not keep a dead node's pods Ready.
                 if outage >= HIDES_RECOVERY_FROM && node.has_own_unknown() {
-                    node.reverting_at.get_or_insert(self.now);
+                    node.outage_ended_at.get_or_insert(self.now);
                 }
             }
         }

@@ -274,6 +274,21 @@ fn the_first_long_api_outage_spares_the_pods_under_our_mark_for_22_s() {
     }
 }
 
+#[test]
+fn an_api_outage_in_which_the_host_returns_spares_its_pods_too() {
+    let mut cluster = healthy();
+    cluster.kill("n3");
+    cluster.run(secs(60));
+    cluster.feed(Input::Api(ApiHealth::Failing));
+    let host = cluster.host("n3");
+    (host.power, host.reaches_api) = (true, false);
+    cluster.run(secs(60));
+    cluster.feed(Input::Api(ApiHealth::Working));
+    cluster.run(secs(21));
+    assert_eq!(cluster.order("n3"), Wait);
+    cluster.run_until(secs(2), |cluster| cluster.order("n3") == MarkRemaining);
+}
+
 /// Kubernetes alone takes at least 40 s.
 #[test]
 fn the_pods_under_our_mark_are_marked_again_when_the_node_fails_again() {
