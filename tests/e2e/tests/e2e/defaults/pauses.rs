@@ -36,6 +36,7 @@ pub(crate) async fn do_no_damage(world: World) -> World {
         let since = Timestamp::now();
         began = Instant::now();
         let trial = pause(&world, node, Duration::from_secs(lasts), async || ()).await;
+        let after_ready = time_since_ready(&world, node, since).await;
         let hints = wait_for_hints(&world).await;
         eprintln!(
             "a pause of {lasts} s: the replica left after {:.1?}, was back {:.1?} after its host, \
@@ -43,7 +44,7 @@ pub(crate) async fn do_no_damage(world: World) -> World {
             trial.left, trial.returned
         );
         assert_eq!(world.pods_set_to("False", since), replicas);
-        returns.push(trial.returned);
+        returns.push(after_ready.map_or(trial.returned, |it| it.min(trial.returned)));
     }
     let delay_left = MARKED_BY.saturating_sub(began.elapsed());
     let paused = Vec::from_iter(world.workers().iter().map(|node| (node.name(), 0)));
@@ -62,6 +63,22 @@ pub(crate) async fn do_no_damage(world: World) -> World {
         .kubectl("delete daemonsets,deployments,statefulsets --all --wait=false")
         .await;
     world
+}
+
+/// The time since the Node became Ready again, if its kubelet has reported `Ready=False` since then. Kubernetes marks
+/// the pods of such a Node itself, so swimlet restores none.
+async fn time_since_ready(world: &World, node: &Node, since: Timestamp) -> Option<Duration> {
+    let (now, ready) = (
+        Timestamp::now(),
+        world.ready_condition(node.name()).await.unwrap(),
+    );
+    // The API cuts off the fraction of a second.
+    let changed_by = ready.last_transition_time?.0 + Duration::from_secs(1);
+    (ready.status == "True" && changed_by > since).then(|| {
+        now.duration_since(changed_by)
+            .try_into()
+            .unwrap_or_default()
+    })
 }
 
 /// After a pause of over 30 s, a kubelet may run its status loop before its check of the container runtime. It then
