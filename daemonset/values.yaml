@@ -40,6 +40,9 @@ markEndpoints: true
 # Set the replicas that swimlet marked back to Ready if their host returns before its Node is marked. With false, only
 # their kubelet does that, and the aggregators lose the permission.
 restorePods: true
+# Take a host's replicas out of their Services once its agent and its kubelet have hung for 5 s, although some of them
+# may still serve. With false, they wait 50 s, as with Kubernetes alone.
+markHungHosts: true
 # external declares that the controller managers leave detection to swimlet (KEP-6371). auto infers it. Set it before you
 # change them: see docs/operate/relaxed.md#leave-detection-to-swimlet.
 livenessSource: auto

@@ -161,6 +161,12 @@ spec:
                   name: swimlet
                   key: restore-pods
                   optional: true
+            - name: SWIMLET_MARK_HUNG_HOSTS
+              valueFrom:
+                configMapKeyRef:
+                  name: swimlet
+                  key: mark-hung-hosts
+                  optional: true
             - name: SWIMLET_LIVENESS_SOURCE
               valueFrom:
                 configMapKeyRef:

@@ -24,6 +24,8 @@ data:
   mark-endpoints: "true"
   # Set the replicas that swimlet marked back to Ready if their host returns before its Node is marked.
   restore-pods: "true"
+  # Take a host's replicas out of their Services once its agent and its kubelet have hung for 5 s. With "false", they wait 50 s.
+  mark-hung-hosts: "true"
   # Declares that the controller managers leave detection to swimlet (KEP-6371). Unset means auto.
   # liveness-source: external
   # The URLs of all controller managers, separated by commas. It needs components/controller-metrics.

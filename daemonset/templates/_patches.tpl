@@ -29,7 +29,8 @@ every Node in one response, so a large cluster is not asked.
 {{- $nodeRequests := ne (toString .Values.nodeRequests) "false" -}}
 {{- $markEndpoints := ne (toString .Values.markEndpoints) "false" -}}
 {{- $restorePods := ne (toString .Values.restorePods) "false" -}}
-{{- $settings := list . .Values.clusterId .Values.mode .Values.profile $nodeMarkDelay $heartbeatRequests $nodeRequests $markEndpoints $restorePods -}}
+{{- $markHungHosts := ne (toString .Values.markHungHosts) "false" -}}
+{{- $settings := list . .Values.clusterId .Values.mode .Values.profile $nodeMarkDelay $heartbeatRequests $nodeRequests $markEndpoints $restorePods $markHungHosts -}}
 config.yaml:
   data:
     cluster-id: {{ .Values.clusterId | quote }}
@@ -40,6 +41,7 @@ config.yaml:
     node-requests: {{ $nodeRequests | quote }}
     mark-endpoints: {{ $markEndpoints | quote }}
     restore-pods: {{ $restorePods | quote }}
+    mark-hung-hosts: {{ $markHungHosts | quote }}
     {{- if kindIs "slice" .Values.waitForNodeSelectors }}
     wait-for-node-selectors: {{ join "; " .Values.waitForNodeSelectors | quote }}
     {{- $settings = append $settings (toJson .Values.waitForNodeSelectors) }}

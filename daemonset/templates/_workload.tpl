@@ -144,6 +144,7 @@ manifest's keyless ones with the same effects, which can carry the requests inst
   "SWIMLET_CLUSTER_ID" "clusterId" "SWIMLET_MODE" "mode" "SWIMLET_PROFILE" "profile"
   "SWIMLET_HEARTBEAT_REQUESTS" "heartbeatRequests" "SWIMLET_NODE_MARK_DELAY" "nodeMarkDelay"
   "SWIMLET_NODE_REQUESTS" "nodeRequests" "SWIMLET_MARK_ENDPOINTS" "markEndpoints" "SWIMLET_RESTORE_PODS" "restorePods"
+  "SWIMLET_MARK_HUNG_HOSTS" "markHungHosts"
   "SWIMLET_WAIT_FOR_NODE_SELECTORS" "waitForNodeSelectors" "SWIMLET_LIVENESS_SOURCE" "livenessSource"
   "SWIMLET_CLEANER_MODE" "connectionCleaner.mode" "SWIMLET_CLEANER_PORT" "connectionCleaner.ports.orders"
   "SWIMLET_MESH_PORT" (printf "%s.ports.mesh" .role) "SWIMLET_ADMIN_PORT" (printf "%s.ports.admin" .role)

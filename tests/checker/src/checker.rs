@@ -184,6 +184,13 @@ impl Checker {
         wrong.into_iter().chain(hasty).collect()
     }
 
+    /// Checks a mark of replicas on a host whose agent and kubelet have hung for [`crate::HUNG_FOR`]. That
+    /// mark alone is not hasty.
+    pub fn mark_hung_host(&mut self, node: usize) -> Vec<Violation> {
+        let history = self.nodes.get(node).cloned();
+        Vec::from_iter(history.and_then(|history| self.not_wrong(node, &history)))
+    }
+
     /// Returns whether a mark at the time of the latest observation would violate [`Rule::NotWrong`].
     #[must_use]
     pub fn would_be_wrong(&self, node: usize) -> bool {

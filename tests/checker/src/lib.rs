@@ -7,7 +7,7 @@
 //! | --- | --- |
 //! | [`Rule::NotLater`] | a node with an agent pod is marked once its kubelet has been unable to renew a Lease for [`MARKED_WITHIN`], or [`MARKED_WITHIN_OVERLAP`] if faults overlap |
 //! | [`Rule::NotWrong`] | a node whose kubelet could have renewed a Lease is not marked |
-//! | [`Rule::NotHasty`] | a host that still answers is not marked within [`GRACE`] of the last possible renewal |
+//! | [`Rule::NotHasty`] | a host that still answers is not marked within [`GRACE`] of the last possible renewal, except for its replicas once it has hung for [`HUNG_FOR`] |
 //!
 //! Call [`Checker::observe`] about once a second and just before each [`Checker::mark`]. Under a mark
 //! delay, or with too little CPU, a mark may come later but must come: see [`Checker::set_extra_time`].
@@ -72,5 +72,7 @@ pub const MARKED_WITHIN: Duration = Duration::from_secs(85);
 pub const MARKED_WITHIN_OVERLAP: Duration = Duration::from_secs(120);
 /// Kubernetes' default `--node-monitor-grace-period`.
 pub const GRACE: Duration = Duration::from_secs(50);
+/// How long both the agent and the kubelet of a host must hang before its replicas may be marked.
+pub const HUNG_FOR: Duration = Duration::from_secs(5);
 /// The time that a working kubelet needs to be sure of one renewal: 10 s, and 4% of jitter.
 pub const RENEWAL: Duration = Duration::from_millis(10_400);

@@ -6,7 +6,8 @@
 //! patch of a pod is checked against `NotWrong`, `Obedient` and `Delayed`.
 //!
 //! - `NotWrong` also demands that no working kubelet's revert of a pod is undone. A pod is restored only under a
-//!   Ready Node, and only if the same agent process has run since the mark.
+//!   Ready Node, and only if the same agent process has run since the mark. The pods of a hung host also
+//!   wait for its kubelet.
 //! - `NotLater` also covers the Ready pods of a Node that swimlet has marked. With default Leases, they are
 //!   marked within 55 s of their kubelet's failure, as by Kubernetes alone.
 //!
@@ -14,7 +15,8 @@
 //! | --- | --- |
 //! | [`Name::NotLater`] | a node whose kubelet cannot renew a Lease is marked within 85 s, or 120 s if faults overlap, plus its mark delay, plus 60 s if the aggregators lack CPU; proof of power-off ends a delay |
 //! | [`Name::NotWrong`] | a node whose kubelet could renew a Lease is not marked |
-//! | [`Name::NotHasty`] | a host that still answers is not marked within 50 s of its failure |
+//! | [`Name::NotHasty`] | a host that still answers is not marked within 50 s of its failure; only its replicas are, once it has hung for 5 s |
+//! | [`Name::Capped`] | a hung host is marked early only if all that hang, or were so marked in five minutes, are one node or a tenth of all |
 //! | [`Name::Complete`] | where Kubernetes marks no node, swimlet marks each failed one within 18 minutes in which it may, and can ask |
 //! | [`Name::Fresh`] | the evidence of every mark began after the kubelet's last status update |
 //! | [`Name::Once`] | one piece of evidence leads to one mark, by one aggregator |
@@ -27,6 +29,7 @@
 //! | [`Name::Recovered`] | after faults end, an aggregator leads and considers healthy nodes alive |
 //! | [`Name::Bounded`] | no member table has more entries than there are member names |
 
+mod hangs;
 mod marks;
 mod mesh;
 mod recovered;
@@ -89,6 +92,9 @@ pub enum Name {
     /// A Node is marked only after all its pods, so that none stays Ready longer than with Kubernetes alone. The
     /// exceptions are a machine that is proven off, a kubelet's revert, and a pod's mark that fails or hangs.
     PodsFirst,
+    /// The hosts that hang, and those that a leader has marked for that in five minutes, are at most one or a tenth
+    /// of all whenever it marks another.
+    Capped,
 }
 
 /// A node's current state that its [`Truth`] does not cover.
@@ -341,6 +347,7 @@ impl Invariants {
                 Box::new(rules::Rules::new(settings.clone())),
                 Box::new(marks::Fresh),
                 Box::new(restores::Restores::default()),
+                Box::new(hangs::Hangs::default()),
                 Box::new(marks::Once::default()),
                 Box::new(marks::Obedient::default()),
                 Box::new(marks::Delayed::new(settings.clone())),
@@ -428,6 +435,7 @@ impl Name {
             Self::Delayed => "delayed",
             Self::Spared => "spared",
             Self::PodsFirst => "pods_first",
+            Self::Capped => "capped",
         }
     }
 }

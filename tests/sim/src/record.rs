@@ -140,6 +140,8 @@ pub enum What {
         node: NodeId,
         /// Whether its Node was due too, and only waited for its pods.
         is_node_due: bool,
+        /// Whether the rule was that for a hung host.
+        is_for_hang: bool,
         /// When the evidence began, on the world's clock.
         evidence_began: Moment,
         /// When the kubelet had last written the Node's status, as of the aggregator's read.

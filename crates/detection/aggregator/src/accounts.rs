@@ -123,7 +123,7 @@ impl Dated {
             Health::Suspect => v1::Health::Suspect,
             Health::Down => v1::Health::Down,
         };
-        let (awaits, next) = awaited(account.awaits);
+        let (awaits, next) = awaited(account.awaits, account.cause);
         Some(v1::Account {
             health,
             verdict: account.verdict.to_string(),
@@ -177,7 +177,7 @@ const fn done(done: Done) -> &'static str {
 }
 
 /// Returns the name in `/v1`, and the words.
-const fn awaited(awaits: Awaits) -> (&'static str, &'static str) {
+const fn awaited(awaits: Awaits, cause: Option<Cause>) -> (&'static str, &'static str) {
     match awaits {
         Awaits::Nothing => ("", ""),
         Awaits::Evidence => ("evidence", "waiting for more evidence"),
@@ -188,9 +188,17 @@ const fn awaited(awaits: Awaits) -> (&'static str, &'static str) {
         Awaits::Release(Rule::SharedCause) => {
             ("shared_cause", "waiting for the end of a shared cause")
         }
+        Awaits::Release(Rule::HangLimit) => (
+            "breaker",
+            "waiting for its grace period, because too many hosts hang",
+        ),
         Awaits::Release(_) => (
             "breaker",
             "waiting for a circuit breaker, or a silent kubelet",
+        ),
+        Awaits::Delay if matches!(cause, Some(Cause::Hang)) => (
+            v1::Account::DELAY,
+            "waiting for its grace period and the node mark delay",
         ),
         Awaits::Delay => (
             v1::Account::DELAY,

@@ -33,6 +33,7 @@ pub struct AggregatorConfig {
     pub(crate) asks_through_nodes: bool,
     pub(crate) marks_endpoints: bool,
     pub(crate) restores_pods: bool,
+    pub(crate) marks_hung_hosts: bool,
     /// `None` for the pod's own ServiceAccount.
     pub(crate) kubeconfig: Option<PathBuf>,
     pub(crate) controllers: Vec<Uri>,
@@ -94,6 +95,7 @@ impl AggregatorConfig {
         let asks_through_nodes = layers.required("node-requests", &mut errors) == Some(true);
         let marks_endpoints = layers.required("mark-endpoints", &mut errors) == Some(true);
         let restores_pods = layers.required("restore-pods", &mut errors) == Some(true);
+        let marks_hung_hosts = layers.required("mark-hung-hosts", &mut errors) == Some(true);
         let kubeconfig = layers.optional("kubeconfig", &mut errors);
         let controllers = controllers(layers, &mut errors);
         let is_declared_external = is_declared_external(layers, &mut errors);
@@ -128,6 +130,7 @@ impl AggregatorConfig {
                 asks_through_nodes,
                 marks_endpoints,
                 restores_pods,
+                marks_hung_hosts,
                 kubeconfig,
                 controllers,
                 is_declared_external,

@@ -108,7 +108,9 @@ fn is_unconfirmed(explanation: &Explanation) -> bool {
     let mut found = explanation.found.iter();
     let lacks_verifiers = explanation.standing.verdict == Verdict::Unverifiable
         && found.all(|found| found.verdict == Verdict::Unverifiable);
-    explanation.standing.account.awaits == Awaits::Evidence && !lacks_verifiers
+    // Only its kubelet ends that verdict, also while its agent runs.
+    let hangs = explanation.standing.rule == Rule::HostHangs;
+    explanation.standing.account.awaits == Awaits::Evidence && !lacks_verifiers && !hangs
 }
 
 /// Whether the evidence is about the kubelet, so that a response from the agent would not refute it.
@@ -289,6 +291,10 @@ const fn condition_to_resume(rule: Rule) -> Option<&'static str> {
             "Enough of the other nodes have proof of life again, or its kubelet ignores requests for \
              ten minutes. A node that has lost both its agent and its kubelet is exempt, and so is a \
              host that sends no packet after SILENCE."
+        }
+        Rule::HangLimit => {
+            "Few enough hosts hang, or were marked for that in the last five minutes. The limit \
+             ends with the node's grace period of 50 s."
         }
         Rule::Hold => "The hold expires, or you end it with `swimlet resume --node NODE`.",
         Rule::Paused => "The pause expires, or you end it with `swimlet resume`.",

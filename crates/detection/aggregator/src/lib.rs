@@ -85,6 +85,8 @@ pub struct Spec {
     pub host: Option<NodeName>,
     /// Whether it restores replicas when their host returns.
     pub restores_pods: bool,
+    /// Whether it marks the replicas of a hung host before the grace period has ended.
+    pub marks_hung_hosts: bool,
     /// Whether it writes the condition of the pod network.
     pub monitors_pod_network: bool,
     /// The settings of its Kubernetes client, with the default mode and timing.
@@ -101,6 +103,7 @@ impl Spec {
             member,
             host: config.host.clone(),
             restores_pods: config.restores_pods,
+            marks_hung_hosts: config.marks_hung_hosts,
             monitors_pod_network: config.pod_network.is_some(),
             kube: kube_client_config(config),
             clients,
@@ -307,6 +310,7 @@ pub async fn assemble(spec: Spec, tasks: &mut Tasks) -> anyhow::Result<Aggregato
         profile,
         node_mark_delay,
         restores_pods: spec.restores_pods,
+        marks_hung_hosts: spec.marks_hung_hosts,
         mode_without_requests,
         ..JudgeConfig::new(member.key())
     };

@@ -114,6 +114,19 @@ pub const LATE_LOOK: Duration = Duration::from_millis(300);
 /// The age at which failure reports are dropped, here as in the mesh.
 pub(crate) const CLAIM_AGE_MAX: Duration = Duration::from_secs(10);
 
+// ---- hung hosts ----------------------------------------------------------------
+
+/// How long a host must hang until its replicas are marked (ADR 48).
+pub(crate) const HANG_THRESHOLD: Duration = Duration::from_secs(5);
+/// How long an agent may stay silent after its kubelet has answered, if both have just stopped hanging.
+pub(crate) const AGENT_WAKES_WITHIN: Duration = Duration::from_secs(2);
+/// How long an agent that stayed silent for longer says nothing about a hang. Busy pods starve it again and again.
+pub(crate) const AGENT_DOUBTED_FOR: Duration = Duration::from_secs(60);
+/// The share of the nodes that may hang, or have been marked for that, before no further one is. One always may.
+pub(crate) const HANG_LIMIT: Percent = Percent::constant(10);
+/// How long such a mark counts towards the limit. The load that it has shifted may hang the next host.
+pub(crate) const HANG_COUNTS_FOR: Duration = Duration::from_secs(300);
+
 // ---- heartbeats ----------------------------------------------------------------
 
 /// The kubelet's default `nodeLeaseDurationSeconds`.

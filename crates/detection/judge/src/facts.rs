@@ -18,7 +18,7 @@ pub(crate) use self::kubelet::{Kubelet, PodEcho, PodRequest};
 pub(crate) use self::peers::{Peers, Reachability};
 pub(crate) use self::proof::MissingProof;
 pub(crate) use self::unanswered::{NodeRequest, StallSigns, Unanswered};
-use crate::constants::{CAME_BACK_WITHIN, IN_TREE_GRACE};
+use crate::constants::{AGENT_DOUBTED_FOR, CAME_BACK_WITHIN, IN_TREE_GRACE};
 use crate::evidence::state::{Node, WriteState};
 use crate::evidence::suspicion::{Extent, Suspicion};
 use crate::facts::view::View;
@@ -49,6 +49,7 @@ pub(crate) struct Facts {
     pub(crate) marked_as: Option<Verdict>,
     /// That verdict, once it is applied and while no heartbeat has followed.
     pub(crate) applied_mark: Option<Verdict>,
+    pub(crate) hang_mark: HangMark,
     /// The kubelet reverted a mark in the last 30 s.
     pub(crate) came_back: bool,
     /// Peers have found both the agent and the kubelet gone within the grace period. On a thrashing host,
@@ -68,6 +69,19 @@ pub(crate) struct Facts {
     pub(crate) is_only_detector: bool,
     /// A decision about the node is only reported, and its kubelet gets no requests.
     pub(crate) is_observed_without_requests: bool,
+}
+
+/// The state of the rule for a hung host on one node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum HangMark {
+    /// The rule is off, another has marked the replicas, or the agent has recently been silent beside a running
+    /// kubelet. Busy pods starve the agent first, and then slow its kubelet down for longer than the rule waits.
+    RuledOut,
+    Possible,
+    /// It has marked the replicas, and the kubelet has answered neither its request nor a check of its port.
+    AwaitsKubelet,
+    /// It has marked the replicas, and nothing more is awaited.
+    Made,
 }
 
 impl Facts {
@@ -97,6 +111,8 @@ pub(crate) struct Limits {
     pub(crate) is_quorum_confirmed: bool,
     /// One more mark would exceed the limit of one of the node's pools.
     pub(crate) is_pool_full: bool,
+    /// More hosts hang, or were recently marked for that, than one or a tenth of all.
+    pub(crate) do_too_many_hang: bool,
     pub(crate) has_several_zones: bool,
 }
 
@@ -131,6 +147,7 @@ impl View<'_> {
             status: node.status(),
             marked_as: mark.map(|mark| mark.verdict),
             applied_mark: applied_mark.map(|mark| mark.verdict),
+            hang_mark: self.hang_mark(node),
             came_back: reverted_at.is_within(now, CAME_BACK_WITHIN),
             is_shutting_down: node.is_shutting_down(),
             extent: node.case.as_ref().map_or(Extent::One, Suspicion::extent),
@@ -140,6 +157,20 @@ impl View<'_> {
             is_only_detector: self.api.is_only_detector(),
             is_observed_without_requests: self.mode_without_requests.map(mode)
                 == Some(Mode::Observe),
+        }
+    }
+
+    fn hang_mark(&self, node: &Node) -> HangMark {
+        let awaits_kubelet = |since| {
+            node.requests.open_since().is_some()
+                && !node.contact.kubelet_verified_at().is_after(since)
+        };
+        let is_agent_doubted = (node.lost_only_agent_at).is_younger(self.now, AGENT_DOUBTED_FOR);
+        match node.marks.pods().map(|mark| mark.decision) {
+            None if self.marks_hung_hosts && !is_agent_doubted => HangMark::Possible,
+            Some(it) if it.is_for_hang && awaits_kubelet(it.at) => HangMark::AwaitsKubelet,
+            Some(it) if it.is_for_hang => HangMark::Made,
+            _ => HangMark::RuledOut,
         }
     }
 
@@ -158,6 +189,7 @@ impl View<'_> {
             seen: self.census.seen_of_nodes_at(self.after_list(failed_at)),
             is_quorum_confirmed: self.has_quorum_since(began) && self.majority_confirms(node),
             is_pool_full: self.breakers.pools.would_exceed_limit(node),
+            do_too_many_hang: self.census.exceeds_hang_limit(),
             has_several_zones: self.census.several_zones,
         }
     }

@@ -368,6 +368,7 @@ impl Judge {
             now: self.now,
             switches: self.switches,
             mode_without_requests: self.config.mode_without_requests,
+            marks_hung_hosts: self.config.marks_hung_hosts,
             world: &self.world,
             own_host: self.world.aggregator_host(self.config.me),
             census: &self.census,

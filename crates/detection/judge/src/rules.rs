@@ -12,11 +12,11 @@ pub(crate) mod switches;
 pub(crate) mod waits;
 
 use self::waits::{Silent, Wait};
-use crate::constants::{AGENT_MISSING_AFTER, IN_TREE_GRACE, RENEWAL_SEEN_WITHIN};
+use crate::constants::{AGENT_MISSING_AFTER, HANG_THRESHOLD, IN_TREE_GRACE, RENEWAL_SEEN_WITHIN};
 use crate::evidence::state::CutOff;
 use crate::evidence::suspicion::Extent;
 use crate::facts::silence::Silence;
-use crate::facts::{Facts, MissingProof, PodRequest, Reachability};
+use crate::facts::{Facts, HangMark, MissingProof, PodRequest, Reachability};
 use crate::interface::evidence::Weakness;
 use crate::interface::table::{Agent, Port};
 use crate::interface::verdict::{Rule, Verdict};
@@ -57,6 +57,7 @@ const RULES: [(Off, MarkRule); 6] = [
 pub(crate) fn judge(facts: &Facts) -> Option<Ruling> {
     let mut rules = RULES.iter().filter(|(name, _)| facts.switches.is_on(*name));
     let mark = rules.find_map(|(_, rule)| rule(facts));
+    let mark = mark.or_else(|| hung_host(facts));
     debug_assert!(mark.is_none_or(Ruling::is_mark));
     mark.or_else(|| without_mark(facts))
 }
@@ -156,7 +157,7 @@ fn no_witness(facts: &Facts) -> Option<Ruling> {
 /// refuses too.
 fn dead_kubelet_port(facts: &Facts) -> Option<Ruling> {
     let has_requests = facts.kubelet.request != PodRequest::Impossible;
-    let (rule, dead, seen_for) = match (facts.kubelet.found_dead, facts.peers.hung) {
+    let (rule, dead, seen_for) = match (facts.kubelet.found_dead, facts.peers.hung_port) {
         (Some((dead, until)), _) => (Rule::AgentSaysKubeletFails, dead, until.since(dead.began())),
         (_, Some(hung)) if has_requests => (Rule::PortDeadAndHeartbeatsSilent, hung, hung.length()),
         _ => return None,
@@ -207,6 +208,20 @@ fn last_resort(facts: &Facts) -> Option<(Verdict, Silence)> {
         facts.kubelet.has_ignored(expiry) || expiry.missed_renewals
     };
     applies.then_some((verdict, expiry.silence))
+}
+
+/// Marks only the replicas of a host whose kernel answers while its programs are stuck (ADR 48). The Node waits
+/// for one of the rules above.
+fn hung_host(facts: &Facts) -> Option<Ruling> {
+    let (hung, kubelet) = (facts.peers.hung_host?, &facts.kubelet);
+    let ignores_request = kubelet.unanswered.trusted >= Wait::Witness.duration()
+        && kubelet.silent() >= Silent::ByWitnessWait;
+    let applies = facts.hang_mark != HangMark::RuledOut
+        && facts.is_ready()
+        && hung.has_lasted(facts.threshold.max(HANG_THRESHOLD))
+        // Observe mode must not report less than enforce mode would mark with requests.
+        && (ignores_request || facts.is_observed_without_requests);
+    applies.then(|| by_kubelet((Verdict::KubeletDown, Rule::HostHangs), hung, true))
 }
 
 // ---- weak evidence -------------------------------------------------------------
@@ -288,6 +303,13 @@ fn without_mark(facts: &Facts) -> Option<Ruling> {
     {
         return Some(by_kubelet(mark, missing_proof.failure, false));
     }
+    // The agent of a hung host may run now and then, so only its kubelet ends the verdict.
+    if facts.hang_mark == HangMark::AwaitsKubelet
+        && peers.reachability == Reachability::AgentAnswers
+    {
+        let hang = (KubeletDown, Rule::HostHangs);
+        return Some(by_kubelet(hang, facts.kubelet.latest_try, false));
+    }
     let lasts = |case: Silence| case.has_lasted(AGENT_MISSING_AFTER);
     let is_missing = peers.suspected.is_some_and(lasts);
     let port_answers = peers.port == Port::AnswersTls;
@@ -338,6 +360,11 @@ impl Ruling {
     /// Whether the node is to be marked, unless a rule holds that back.
     pub(crate) const fn is_mark(self) -> bool {
         self.is_due && self.verdict.reason().is_some()
+    }
+
+    /// Whether it allows only the first step.
+    pub(crate) fn is_for_hang(self) -> bool {
+        self.rule == Rule::HostHangs
     }
 
     /// Whether a mark needs a silent kubelet, so that its Lease must be watched.

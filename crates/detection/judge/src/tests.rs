@@ -9,7 +9,7 @@ use crate::evidence::state::{Contact, Node, Write, WriteState};
 use crate::evidence::suspicion::{Check, Extent, Round};
 use crate::facts::silence::Silence;
 use crate::facts::{
-    Facts, Kubelet, MissingProof, Peers, PodEcho, PodRequest, Reachability, Unanswered,
+    Facts, HangMark, Kubelet, MissingProof, Peers, PodEcho, PodRequest, Reachability, Unanswered,
 };
 use crate::interface::table::{Agent, Heartbeats, Port};
 use crate::rules::switches::Switches;
@@ -77,7 +77,8 @@ impl Facts {
                 witnesses: [].into(),
                 is_witnessed: false,
                 both_paths_failed: false,
-                hung: None,
+                hung_port: None,
+                hung_host: None,
                 has_lost_agent_and_kubelet: false,
                 suspected: None,
                 is_verification_new: false,
@@ -108,6 +109,7 @@ impl Facts {
             status: Some(ReadyStatus::True),
             marked_as: None,
             applied_mark: None,
+            hang_mark: HangMark::Possible,
             came_back: false,
             has_agent_stopped: false,
             is_shutting_down: false,
@@ -216,6 +218,7 @@ pub(crate) fn queued(verdict: Verdict) -> Write {
     Write {
         episode: 1,
         verdict,
+        is_for_hang: false,
         lease: None,
         began: at(96),
         at: at(100),
@@ -354,7 +357,7 @@ impl Node {
             let case = self.open_case(now);
             let found = case.findings(id, verifier).unwrap();
             if let Some(port) = found.add(check(answer)) {
-                case.record_packet(now, port);
+                case.record_packet(now, now, port);
                 self.contact.record_packet(now);
             } else if found.is_silence() {
                 case.accuse(verifier, now);

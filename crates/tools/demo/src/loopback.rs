@@ -150,6 +150,7 @@ impl Loopback {
         Ok(aggregator::Spec {
             host: Some(node),
             restores_pods: true,
+            marks_hung_hosts: true,
             monitors_pod_network: false,
             kube: KubeClientConfig::new(
                 self.cluster.clone(),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swimlet_checker::{Checker, Cluster, Held, Node, RENEWAL, Rule, Violation};
+use swimlet_checker::{Checker, Cluster, HUNG_FOR, Held, Node, RENEWAL, Rule, Violation};
 use swimlet_protocol::Role;
 
 use super::fault::{Kind, Loss};
@@ -92,7 +92,11 @@ impl Replay {
                 "node {node} was marked {failed_for:?} after its fault, within the delay"
             ),
         });
-        let violations = self.checker.mark(node).into_iter().chain(early);
+        let violations = match self.step {
+            Step::Replica if self.truth.has_hung(node) => self.checker.mark_hung_host(node),
+            _ => self.checker.mark(node),
+        };
+        let violations = violations.into_iter().chain(early);
         self.violations
             .extend(violations.map(|violation| (now, violation)));
     }
@@ -243,6 +247,14 @@ impl Truth {
             // only after the loss of an API server.
             ..Node::HEALTHY
         }
+    }
+
+    /// Whether the node's kubelet has hung for long enough, and its agent does not answer either.
+    fn has_hung(&self, node: usize) -> bool {
+        let mut hangs = [Kind::Frozen, Kind::KubeletHung].into_iter();
+        let began = hangs.find_map(|kind| self.faults.get(&(kind, Some(node))));
+        began.is_some_and(|(_, began)| self.now - *began >= HUNG_FOR)
+            && !self.is_spared(node, Loss::Peers)
     }
 
     fn can_echo(&self, node: usize) -> bool {

@@ -314,6 +314,20 @@ fn pods_are_restored_by_default_and_turning_that_off_removes_the_permissions() {
 }
 
 #[test]
+fn hung_hosts_are_marked_by_default_and_turning_that_off_replaces_only_the_aggregators() {
+    let render =
+        |value: Value| by_name(template(&json!({"markHungHosts": value}).to_string()).unwrap());
+    let (default, off) = (by_name(template("{}").unwrap()), render(json!(false)));
+    assert_same("without the value", &default, &render(Value::Null));
+    let config = "ConfigMap/swimlet-system/swimlet";
+    assert_eq!(default[config]["data"]["mark-hung-hosts"], "true");
+    assert_eq!(off[config]["data"]["mark-hung-hosts"], "false");
+    let changed = default.keys().filter(|name| default[*name] != off[*name]);
+    let aggregator = "Deployment/swimlet-system/swimlet-aggregator";
+    assert_eq!(changed.collect::<Vec<_>>(), [config, aggregator]);
+}
+
+#[test]
 fn a_list_of_selectors_is_set_even_if_empty_and_replaces_only_the_aggregators() {
     let render = |list| template(&json!({"waitForNodeSelectors": list}).to_string()).map(by_name);
     let default = by_name(template("{}").unwrap());

@@ -1,7 +1,7 @@
 //! Carries decisions through the writer's schedule and its attempts.
 
 use swimlet_client::{Begun, Ended, WriteEnd};
-use swimlet_judge::{Decision, Input, Mode, WriteOutcome};
+use swimlet_judge::{Decision, Input, Mode, Rule, WriteOutcome};
 use swimlet_protocol::Moment;
 
 use super::attempt::{self, Attempt};
@@ -64,6 +64,7 @@ impl KubeClient {
                         by: self.me,
                         node,
                         is_node_due: decision.node_mark_in.is_some_and(|left| left.is_zero()),
+                        is_for_hang: decision.rule == Rule::HostHangs,
                         evidence_began,
                         // No precondition can cover a status update that follows the read.
                         kubelet_wrote: api.store().kubelet_wrote_as_read(node, evidence_began),

@@ -10,6 +10,7 @@ use std::time::Duration;
 use swimlet_checker::{self as checker, Bounds, Cluster, GRACE, Held, RENEWAL, Rule, Tally};
 use swimlet_protocol::{Moment, Role};
 
+use super::hangs::has_hung;
 use super::marks::mark_delay;
 use super::{Checker, Facts, Name, NodeFacts, Reporter, does_kubelet_work, is_host_healthy};
 use crate::record::{FaultId, MemberId, NodeId, Reach, Record, Truth, What};
@@ -117,6 +118,14 @@ impl Checker for Rules {
                 self.started.insert(*member, record.at);
             }
             What::Leads { member } => self.leader = Some(*member),
+            What::PodsMarked {
+                node,
+                is_for_hang: true,
+                ..
+            } if has_hung(facts, *node, record.at) => {
+                self.check_state(facts, found);
+                report(self.checker.mark_hung_host(node.0 as usize), found);
+            }
             What::Written { node, .. } | What::PodsMarked { node, .. } => {
                 self.check_state(facts, found);
                 report(self.checker.mark(node.0 as usize), found);

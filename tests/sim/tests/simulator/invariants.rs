@@ -243,6 +243,7 @@ fn a_mark_of_pods_is_checked_like_that_of_a_node() {
             by: MemberId(1),
             node: NODE,
             is_node_due: false,
+            is_for_hang: false,
             evidence_began: at(began),
             kubelet_wrote: Some(at(10)),
         };

@@ -13,6 +13,7 @@ mod baseline;
 mod detection_times;
 mod explore;
 mod guards;
+mod hangs;
 mod invariants;
 mod leases_off;
 mod measure;

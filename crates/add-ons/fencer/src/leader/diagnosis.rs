@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use swimlet_api::v1;
 use swimlet_fence::{Host, Verdict};
-use swimlet_judge::Verdict as JudgeVerdict;
+use swimlet_judge::{Rule, Verdict as JudgeVerdict};
 use swimlet_protocol::MemberState;
 
 /// How long before the silence an agent may have left as part of a shutdown, in milliseconds.
@@ -53,7 +53,9 @@ const fn shows_life(verdict: JudgeVerdict) -> bool {
 impl Diagnosis {
     pub(super) fn of(report: &v1::NodeReport) -> Self {
         let (node_state, evidence) = (report.standing.as_ref(), report.found.as_ref());
-        let last_verdict = node_state.and_then(|node_state| parse(&node_state.verdict));
+        // The rule for a hung host justifies only what can be undone.
+        let last_verdict = (node_state.filter(|it| it.rule != Rule::HostHangs.as_str()))
+            .and_then(|node_state| parse(&node_state.verdict));
         let evidence_verdict = evidence.and_then(|evidence| parse(&evidence.verdict));
         let if_unreachable = |verdict, age_ms: Option<u64>| {
             age_ms.filter(|_| verdict == Some(JudgeVerdict::Unreachable))
@@ -172,5 +174,14 @@ mod tests {
         assert_eq!(host("OfALaterRelease", json!({})), Host::Unknown);
         let down = diagnose("KubeletDown", json!({}));
         assert_eq!(down.host(true), Host::SharedCause);
+    }
+
+    #[test]
+    fn the_rule_for_a_hung_host_justifies_neither_a_fence_nor_a_repair() {
+        let hang = json!({"verdict": "KubeletDown", "rule": "HostHangs"});
+        let report = from_value(json!({"standing": hang, "found": hang})).unwrap();
+        let diagnosis = Diagnosis::of(&report);
+        assert_eq!(diagnosis.verdict(), Verdict::Running);
+        assert_eq!(diagnosis.host(false), Host::Unknown);
     }
 }

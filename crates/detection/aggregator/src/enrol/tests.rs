@@ -164,6 +164,7 @@ impl Cluster {
             },
             host: Some(format!("node-{index}").parse().unwrap()),
             restores_pods: true,
+            marks_hung_hosts: true,
             monitors_pod_network: false,
             kube: KubeClientConfig::new(cluster, Mode::Enforce, election, index.into()),
             clients: Clients::from_config(self.fake_api.config(USER_AGENT)).unwrap(),

@@ -49,7 +49,7 @@ pub(crate) struct Rounds {
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
     verifier: MemberKey,
-    sent_at: Moment,
+    pub(crate) sent_at: Moment,
     /// The round as the cases know it; a large round needs several wire rounds.
     round: u32,
     subjects: Vec<VerifySubject>,
@@ -127,11 +127,7 @@ impl Rounds {
         let mut batch = Batch::new();
         for planned in plan {
             let node = &mut nodes[planned.slot];
-            let subject = node.seen.key;
-            let kubelets = node.seen.kubelets();
-            let subjects: Vec<_> = kubelets
-                .map(|kubelet| VerifySubject { subject, kubelet })
-                .collect();
+            let (subject, subjects) = (node.seen.key, subjects(node));
             if !subjects.is_empty() {
                 for verifier in &planned.verifiers {
                     batch.entry(*verifier).or_default().extend(&subjects);
@@ -198,13 +194,23 @@ impl Rounds {
         outbox: &mut Outbox,
     ) {
         self.next_quorum_check = now + QUORUM_CHECK_EVERY;
-        self.probe(now, agents, outbox);
+        // An agent answers an empty request at once.
+        let batch = agents.iter().map(|agent| (*agent, Vec::new())).collect();
+        let round = self.next_id();
+        self.send(now, round, batch, outbox);
     }
 
-    /// Sends each agent an empty request, which it answers at once.
-    pub(crate) fn probe(&mut self, now: Moment, agents: &[MemberKey], outbox: &mut Outbox) {
+    /// Probes the agent of a host that seems to be back. `port_verifier` checks its kubelet's port too.
+    pub(crate) fn probe(
+        &mut self,
+        now: Moment,
+        node: &Node,
+        port_verifier: Option<MemberKey>,
+        outbox: &mut Outbox,
+    ) {
+        let mut batch = Batch::from([(node.seen.key, Vec::new())]);
+        batch.extend(port_verifier.map(|verifier| (verifier, subjects(node))));
         let round = self.next_id();
-        let batch = agents.iter().map(|agent| (*agent, Vec::new())).collect();
         self.send(now, round, batch, outbox);
     }
 
@@ -298,7 +304,7 @@ impl Rounds {
             return;
         };
         if let Some(response) = findings.add(check) {
-            case.record_packet(now, response);
+            case.record_packet(now, request.sent_at, response);
             node.contact.record_packet(now);
         } else if findings.is_silence() {
             self.accusers_evicted += u64::from(!case.accuse(request.verifier, request.sent_at));
@@ -319,6 +325,12 @@ impl Rounds {
         stats.asks_overflow += self.dropped;
         stats.accusers_overflow += self.accusers_evicted;
     }
+}
+
+/// What a verifier is to check of a node.
+fn subjects(node: &Node) -> Vec<VerifySubject> {
+    let (subject, kubelets) = (node.seen.key, node.seen.kubelets());
+    Vec::from_iter(kubelets.map(|kubelet| VerifySubject { subject, kubelet }))
 }
 
 /// The cases whose round is due. If there is one, those due within [`ROUND_SLACK`] join it.

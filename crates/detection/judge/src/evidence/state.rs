@@ -88,6 +88,8 @@ pub(crate) struct Node {
     pub(crate) has_shared_a_cause: bool,
     /// When peers last found both its agent and its kubelet gone.
     pub(crate) lost_agent_and_kubelet_at: Option<Moment>,
+    /// When its agent was last silent, although it had not left and its kubelet had answered.
+    pub(crate) lost_only_agent_at: Option<Moment>,
     /// When the latest case was opened, unless the agent had left gracefully.
     pub(crate) agent_vanished_at: Option<Moment>,
     last: LastVerdict,
@@ -147,6 +149,7 @@ impl Node {
             unproven_since: None,
             has_shared_a_cause: false,
             lost_agent_and_kubelet_at: None,
+            lost_only_agent_at: None,
             agent_vanished_at: None,
             last: LastVerdict {
                 verdict,
@@ -308,6 +311,13 @@ impl Node {
     /// When two hosts first confirmed that the node is silent.
     pub(crate) fn confirmed_at(&self) -> Option<Moment> {
         self.case.as_ref()?.confirmed_at()
+    }
+
+    /// Since when verifiers have found the agent silent, and the kubelet's port at best accepting connections. An
+    /// agent that has left is not silent.
+    pub(crate) fn hangs_since(&self) -> Option<Moment> {
+        let since = self.case.as_ref()?.accepts_only_since()?;
+        (!self.contact.has_left()).then(|| self.contact.heard_at().at_least(since))
     }
 
     pub(crate) fn pools(&self) -> impl Iterator<Item = &Pool> {

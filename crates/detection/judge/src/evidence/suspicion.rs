@@ -6,8 +6,8 @@ use std::time::Duration;
 use swimlet_protocol::{AgentAnswer, MemberKey, Moment, PortAnswer};
 
 use crate::constants::{
-    ACCUSERS_MAX, AGGREGATORS_MAX, ANSWER_WITHIN, DIRECT_CHECK_INTERVAL, HEALTH_COUNTED_MAX,
-    OBSERVERS_MAX, QUORUM_CHECK_EVERY, ROUNDS_KEPT, ROUNDS_MIN,
+    ACCUSERS_MAX, AGENT_WAKES_WITHIN, AGGREGATORS_MAX, ANSWER_WITHIN, DIRECT_CHECK_INTERVAL,
+    HEALTH_COUNTED_MAX, OBSERVERS_MAX, QUORUM_CHECK_EVERY, ROUNDS_KEPT, ROUNDS_MIN,
 };
 use crate::interface::input::AnswerSeen;
 use crate::interface::table::Port;
@@ -41,8 +41,12 @@ pub(crate) struct Suspicion {
     fast_since: Moment,
     /// Since when the kubelet port has refused connections or accepted them without answering.
     dead_port_since: Option<Moment>,
+    /// When the first round was sent since which the port has accepted connections, and neither answered nor refused one.
+    accepts_only_since: Option<Moment>,
     /// When the kubelet's port last answered over TLS.
     tls_answered_at: Option<Moment>,
+    /// When the kubelet first answered during this case, on its port or by an echo.
+    kubelet_answered_at: Option<Moment>,
     /// When a mark was last waiting for nothing but the quorum check.
     awaited_majority_at: Option<Moment>,
     /// It only grows until the case closes, so that zone confirmation does not expire after a minute.
@@ -104,6 +108,8 @@ pub(crate) struct Findings {
     unchecked: u8,
     /// The agent stayed silent on a path that had worked.
     lost_agent: bool,
+    /// The kubelet port accepted a connection without an answer, on a path that had worked.
+    lost_kubelet: bool,
     /// The best response from the kubelet port that counts for this node.
     port: Option<Port>,
     /// Whether the verifier is too degraded for its failure reports to count.
@@ -138,6 +144,10 @@ impl Suspicion {
 
     pub(crate) const fn dead_port_since(&self) -> Option<Moment> {
         self.dead_port_since
+    }
+
+    pub(crate) const fn accepts_only_since(&self) -> Option<Moment> {
+        self.accepts_only_since
     }
 
     pub(crate) const fn tls_answered_at(&self) -> Option<Moment> {
@@ -320,16 +330,29 @@ impl Suspicion {
         claimants.map(|(accuser, _)| accuser).collect()
     }
 
-    /// Records a packet from the kubelet's port, which ends the silence.
-    pub(crate) fn record_packet(&mut self, now: Moment, port: Port) {
+    /// Records a packet from the kubelet's port in the round from `asked_at`, which ends the silence.
+    pub(crate) fn record_packet(&mut self, now: Moment, asked_at: Moment, port: Port) {
+        // A check that times out may end after a later one that was answered.
+        let since = (self.accepts_only_since).unwrap_or(self.tls_answered_at.at_least(asked_at));
+        self.accepts_only_since = (port == Port::AcceptsOnly).then_some(since);
         if port == Port::AnswersTls {
             (self.tls_answered_at, self.dead_port_since) = (Some(now), None);
+            self.record_kubelet_answer(now);
         } else {
             self.dead_port_since.get_or_insert(now);
         }
         self.confirmed_at = None;
         self.accusers.clear();
         self.full_before = 0;
+    }
+
+    pub(crate) fn record_kubelet_answer(&mut self, now: Moment) {
+        self.kubelet_answered_at.get_or_insert(now);
+    }
+
+    /// Whether the agent has stayed silent although its kubelet has answered.
+    pub(crate) fn has_lost_only_agent(&self, now: Moment) -> bool {
+        (self.kubelet_answered_at).is_some_and(|at| now.since(at) >= AGENT_WAKES_WITHIN)
     }
 
     pub(crate) const fn forget_tls_answer(&mut self) {
@@ -427,6 +450,7 @@ impl Findings {
         self.is_degraded |= check.health > HEALTH_COUNTED_MAX;
         self.lost_agent |=
             answer.agent == AgentAnswer::Silent && counts(answer.agent_reached.is_some());
+        self.lost_kubelet |= answer.port == PortAnswer::Accepts && counts(answer.port_baseline);
         let found = match answer.port {
             PortAnswer::Tls { names_node } if is_own || names_node => Port::AnswersTls,
             PortAnswer::Accepts if is_own => Port::AcceptsOnly,
@@ -465,6 +489,12 @@ impl Findings {
     /// before.
     pub(crate) fn is_silence(&self) -> bool {
         self.is_conclusive() && (self.lost_port() || (self.lost_agent && self.port.is_none()))
+    }
+
+    /// Whether the host's kernel answered, and neither of the two programs that the verifier had reached before.
+    pub(crate) fn is_hang(&self) -> bool {
+        let accepts_only = self.lost_kubelet && self.port == Some(Port::AcceptsOnly);
+        self.is_conclusive() && self.lost_agent && accepts_only
     }
 
     /// Whether the verifier may have had a working path.

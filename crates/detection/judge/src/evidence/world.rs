@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 use swimlet_protocol::{MemberKey, Moment, NodeName, Zone};
 
 use crate::constants::{
-    ALL_LEFT_SHARE, ALL_LEFT_WITHIN, GRADED_NODES_MIN, GRADED_SHARE, GRADED_WITHIN,
+    ALL_LEFT_SHARE, ALL_LEFT_WITHIN, GRADED_NODES_MIN, GRADED_SHARE, GRADED_WITHIN, HANG_LIMIT,
     QUORUM_CHECK_ERRORS, QUORUM_CHECK_FRESH, QUORUM_CHECK_NODES, WITNESSES_MIN, WITNESSES_WANTED,
 };
 use crate::evidence::nodes::{Nodes, Slot};
@@ -20,6 +20,9 @@ use crate::time::Happened;
 /// [`crate::constants::MEMBERS_MAX`] and [`crate::constants::AGGREGATORS_MAX`].
 #[derive(Clone, Debug, Default)]
 pub(crate) struct World {
+    /// When each node was last marked for a hang, even if it has been deleted since. The limit on those marks
+    /// bounds it.
+    pub(crate) hang_marks: BTreeMap<MemberKey, Moment>,
     pub(crate) nodes: Nodes,
     pub(crate) aggregators: BTreeMap<MemberKey, Aggregator>,
     /// What is known of agents whose Node has not been seen yet.
@@ -71,6 +74,8 @@ pub(crate) struct Census {
     /// The number of nodes that became unreachable within the last minute and have renewed or
     /// echoed since.
     pub(crate) renewed: usize,
+    /// The number of nodes that hang now, or were recently marked for that.
+    hung: usize,
     /// The number of agents that have left gracefully.
     pub(crate) left: usize,
     /// The number of agents that left gracefully within [`ALL_LEFT_WITHIN`].
@@ -241,7 +246,10 @@ impl World {
 
     /// Takes a census. `population` is [`Census::population`] of the previous one.
     pub(crate) fn census(&self, now: Moment, population: usize) -> Census {
-        let mut census = Census::default();
+        let mut census = Census {
+            hung: self.hang_marks.len(),
+            ..Census::default()
+        };
         let mut zone: Option<&Zone> = None;
         for node in self.nodes.values() {
             census.last_heartbeat = census.last_heartbeat.max(node.heartbeats.last_heartbeat());
@@ -249,6 +257,10 @@ impl World {
                 census.open += 1;
                 census.undecided += usize::from(node.is_undecided());
             }
+            // A host that has since failed for good no longer hangs.
+            let hangs = node.hangs_since().is_some()
+                && !(node.is_unknown() && node.confirmed_at().is_some());
+            census.hung += usize::from(hangs && !self.hang_marks.contains_key(&node.seen.key));
             if !node.is_monitored(now) {
                 continue;
             }
@@ -357,6 +369,11 @@ impl Census {
     /// Like [`Self::is_mass_failure`], but counts only confirmed failures. Notices use this.
     pub(crate) fn is_confirmed_mass_failure(&self) -> bool {
         is_many(self.silence_confirmed, self.monitored)
+    }
+
+    /// Whether more hosts hang, or were recently marked for that, than one or a tenth of all.
+    pub(crate) const fn exceeds_hang_limit(&self) -> bool {
+        self.hung > 1 && HANG_LIMIT.exceeded_by(self.hung, self.monitored)
     }
 
     /// Whether the agents were uninstalled rather than restarted. `before` is the previous result:

@@ -61,7 +61,9 @@ pub(crate) struct Peers {
     /// Witnesses lost both the agent and the kubelet port, on paths that had worked.
     pub(crate) both_paths_failed: bool,
     /// The time in which witnesses have found that the port accepts connections and never answers.
-    pub(crate) hung: Option<Silence>,
+    pub(crate) hung_port: Option<Silence>,
+    /// The time in which they have found the agent silent too, on paths that had worked.
+    pub(crate) hung_host: Option<Silence>,
     /// Its kubelet port is dead, and its agent has answered no verifier for 5 s.
     pub(crate) has_lost_agent_and_kubelet: bool,
     /// The time in which the node has had an open case.
@@ -126,7 +128,8 @@ impl View<'_> {
             witnesses: Votes::new(),
             is_witnessed: false,
             both_paths_failed: false,
-            hung: None,
+            hung_port: None,
+            hung_host: None,
             has_lost_agent_and_kubelet: false,
             suspected: node.suspected_at().map(silent_since),
             is_verification_new: verified_since.is_younger(self.now, UNVERIFIABLE_AFTER),
@@ -169,11 +172,24 @@ impl View<'_> {
             both_paths_failed: !has_left
                 && self.path_failed(node, Findings::lost_agent)
                 && self.path_failed(node, Findings::lost_port),
-            hung: is_hung.then(|| self.silence(node, Awaited::Heartbeat, began)),
+            hung_port: is_hung.then(|| self.silence(node, Awaited::Heartbeat, began)),
+            hung_host: self
+                .hung_host(node, case)
+                .filter(|_| port == Port::AcceptsOnly),
             has_lost_agent_and_kubelet: reachability == Reachability::DeadPort
                 && agent_silence.has_lasted(UNVERIFIABLE_AFTER),
             ..self.unverified(node, reachability)
         }
+    }
+
+    fn hung_host(&self, node: &Node, case: &Suspicion) -> Option<Silence> {
+        let since = node.hangs_since()?;
+        let is_full = |round: &&Round| {
+            round.asked_at() >= since
+                && self.votes(node, round, Findings::is_hang).len() >= WITNESSES_MIN
+        };
+        let is_witnessed = case.rounds().filter(is_full).count() >= ROUNDS_MIN as usize;
+        is_witnessed.then(|| self.silence(node, Awaited::Heartbeat, since))
     }
 
     fn reachability_of_silence(&self, node: &Node, case: &Suspicion, rounds: u32) -> Reachability {

@@ -58,6 +58,7 @@ impl Scene {
             leadership: &self.leadership,
             running_since: at(0),
             mode_without_requests: None,
+            marks_hung_hosts: true,
         }
     }
 

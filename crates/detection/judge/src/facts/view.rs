@@ -31,6 +31,7 @@ pub(crate) struct View<'a> {
     pub(crate) running_since: Moment,
     /// The mode of nodes without a policy, if observe mode sends no heartbeat requests.
     pub(crate) mode_without_requests: Option<Mode>,
+    pub(crate) marks_hung_hosts: bool,
 }
 
 /// The sign of life that is missing. It decides which earlier time does not count.

@@ -20,6 +20,8 @@ pub struct Config {
     pub node_mark_delay: Duration,
     /// Whether marked replicas are restored when their host returns.
     pub restores_pods: bool,
+    /// Whether the replicas of a hung host are marked before its grace period has ended.
+    pub marks_hung_hosts: bool,
     /// The mode of nodes without a policy, if nodes in observe mode get no heartbeat requests. They are
     /// then reported as early as enforce mode could mark them with requests.
     pub mode_without_requests: Option<crate::Mode>,
@@ -75,6 +77,7 @@ impl Config {
             me,
             node_mark_delay: constants::DEFAULT_NODE_MARK_DELAY,
             restores_pods: true,
+            marks_hung_hosts: true,
             mode_without_requests: None,
         }
     }

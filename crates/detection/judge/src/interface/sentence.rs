@@ -42,6 +42,10 @@ impl Rule {
                 "The kubelet's heartbeats do not reach the API server, although the host is up \
                  and no check finds the kubelet down."
             }
+            Self::HostHangs => {
+                "The host seems to hang: its kernel accepts connections, but its agent and its \
+                 kubelet have stopped responding."
+            }
             Self::AgentAnswers => "The agent responds.",
             Self::HeartbeatAfterEvidence => {
                 "The agent does not respond, but the kubelet still reaches the API server."
@@ -79,6 +83,10 @@ impl Rule {
             Self::SharedCause => {
                 "Marking is suppressed: more than a tenth of the nodes lack proof of life at \
                  once, which points to a shared cause."
+            }
+            Self::HangLimit => {
+                "Marking is suppressed: the host seems to hang, but too many others hang too, or \
+                 did in the last five minutes."
             }
             Self::Hold => "Marking is suppressed: the Node has the swimlet.dev/hold annotation.",
             Self::Paused => {

@@ -85,6 +85,11 @@ pub enum Rule {
     SharedCause,
     /// The node's pool has reached its limit of marked nodes.
     PoolLimit,
+    /// The host's kernel accepts connections, and neither its agent nor its kubelet responds. This rule marks
+    /// only replicas.
+    HostHangs,
+    /// Too many hosts hang, or were recently marked for that.
+    HangLimit,
 }
 
 impl Verdict {
@@ -188,6 +193,8 @@ impl Rule {
             Self::NoPacketAndNoRequest => "NoPacketAndNoRequest",
             Self::SharedCause => "SharedCause",
             Self::PoolLimit => "PoolLimit",
+            Self::HostHangs => "HostHangs",
+            Self::HangLimit => "HangLimit",
         }
     }
 }

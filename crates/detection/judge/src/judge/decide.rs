@@ -39,9 +39,13 @@ impl Judge {
         if node.marks.pods().is_none() {
             self.breakers.pools.add_mark(node);
         }
+        if mark.is_for_hang() {
+            self.world.hang_marks.insert(node.seen.key, now);
+        }
         node.marks.decide(Write {
             episode,
             verdict: mark.verdict,
+            is_for_hang: mark.is_for_hang(),
             began: mark.silence.began(),
             lease: node.heartbeats.fingerprint(),
             at: now,
@@ -85,7 +89,7 @@ impl Judge {
         if is_cleared && self.leadership.is_leader() {
             // The leader publishes the new verdict next, which replaces the queued decision.
             self.world.nodes[slot].marks.abandon(self.now);
-        } else if let Some(rule) = self.rule_against(node, queued.verdict, facts, ruling) {
+        } else if let Some(rule) = self.rule_against(node, queued, facts, ruling) {
             let evidence = ruling.map(|ruling| self.evidence(node, facts, ruling));
             self.withdraw(slot, rule, evidence);
         }

@@ -24,6 +24,11 @@ const ONCE: Duration = Duration::MAX;
 impl Judge {
     pub(super) fn evaluate(&mut self, slot: Slot) {
         self.expire(slot);
+        let node = &mut self.world.nodes[slot];
+        let case = node.case.as_ref().filter(|_| !node.contact.has_left());
+        if case.is_some_and(|case| case.has_lost_only_agent(self.now)) {
+            node.lost_only_agent_at = Some(self.now);
+        }
         let facts = self.view().facts(&self.world.nodes[slot]);
         if facts.peers.has_lost_agent_and_kubelet {
             self.world.nodes[slot].lost_agent_and_kubelet_at = Some(self.now);
@@ -161,7 +166,8 @@ impl Judge {
         let is_quiet =
             node.can_become_unknown() && !node.seen.agentless && node.heartbeats.is_quiet(self.now);
         let for_last_resort = is_quiet.then_some(HEARTBEAT_LOOK);
-        let for_pods = (node.owes_revert(self.now)).then_some(LEASE_READ_INTERVAL);
+        let awaits_kubelet = node.owes_revert(self.now) || node.marks.is_marked_as_hung();
+        let for_pods = awaits_kubelet.then_some(LEASE_READ_INTERVAL);
         [for_case, for_proof, for_last_resort, for_pods]
             .into_iter()
             .flatten()

@@ -11,7 +11,7 @@ use crate::facts::view::Awaited;
 use crate::facts::{Disruptions, Facts, Limits, Reachability};
 use crate::interface::config::Step;
 use crate::interface::table::Agent;
-use crate::interface::verdict::{Rule, Verdict};
+use crate::interface::verdict::Rule;
 use crate::rules::holds::{self, ChanceToObject, Quorum};
 use crate::rules::{self, Ruling};
 use crate::time::{Happened, latest};
@@ -98,15 +98,18 @@ impl Judge {
             && !facts.kubelet.missed_renewal
     }
 
-    /// Returns the rule that forbids further writes on an earlier decision with this verdict, if any.
+    /// Returns the rule that forbids further writes on an earlier decision, if any.
     pub(super) fn rule_against(
         &self,
         node: &Node,
-        verdict: Verdict,
+        decision: Write,
         facts: &Facts,
         ruling: Option<Ruling>,
     ) -> Option<Rule> {
-        let Some(mark) = ruling.filter(|ruling| ruling.is_due && ruling.verdict == verdict) else {
+        let is_alike = |ruling: &Ruling| {
+            (ruling.verdict, ruling.is_for_hang()) == (decision.verdict, decision.is_for_hang)
+        };
+        let Some(mark) = ruling.filter(|ruling| ruling.is_due && is_alike(ruling)) else {
             return Some(Rule::Overtaken);
         };
         let is_overtaken = !node.can_become_unknown()
@@ -133,7 +136,8 @@ impl Judge {
         let may_be_alive = |host: &Node| {
             !host.contact.has_left()
                 && !host.is_marked()
-                && !rules::judge(&view.facts(host)).is_some_and(Ruling::is_mark)
+                && !rules::judge(&view.facts(host))
+                    .is_some_and(|it| it.is_mark() && !it.is_for_hang())
         };
         holds::suppressed_by(facts, limits, mark, || {
             view.zones_confirm(node, &verifiers::voting_zones(&view, node, may_be_alive))

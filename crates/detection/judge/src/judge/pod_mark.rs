@@ -8,7 +8,7 @@ use std::time::Duration;
 use swimlet_protocol::{Moment, NodeName};
 
 use super::Judge;
-use crate::constants::PROBE_PERIOD;
+use crate::constants::{IN_TREE_GRACE, PROBE_PERIOD};
 use crate::evidence::nodes::Slot;
 use crate::evidence::state::{Node, PodMark, Write};
 use crate::facts::Facts;
@@ -63,6 +63,13 @@ impl Judge {
     /// Returns what remains of the node's delay for this mark, if anything.
     pub(super) fn delay_for(&self, node: &Node, facts: &Facts, mark: Ruling) -> Option<Duration> {
         let mut delay = self.node_mark_delay(node);
+        if mark.is_for_hang() {
+            // Even after that time, the Node waits for another rule.
+            let failure = facts
+                .missing_proof
+                .map_or(mark.silence, |it| it.failure.union(mark.silence));
+            return Some((delay.max(IN_TREE_GRACE)).saturating_sub(failure.length()));
+        }
         let threshold = self.node_threshold(node);
         // Its kubelet has ended its pods, so the host's return would not bring them back.
         if mark.verdict == Unreachable && rules::announced_shutdown(facts) {
@@ -113,7 +120,8 @@ impl Judge {
     }
 
     pub(super) fn delay_left(&self, node: &Node, mark: PodMark) -> Duration {
-        (delay_began(node, mark) + self.node_mark_delay(node)).since(self.now)
+        let grace = IN_TREE_GRACE * u32::from(mark.decision.is_for_hang);
+        (delay_began(node, mark) + self.node_mark_delay(node).max(grace)).since(self.now)
     }
 
     /// Returns a sentence for the node's summary.
@@ -138,13 +146,16 @@ impl Judge {
         let Some(mark) = node.marks.pods() else {
             return;
         };
-        let verdict = mark.decision.verdict;
-        let is_forbidden = self.rule_against(node, verdict, facts, ruling).is_some();
+        let is_forbidden = (self.rule_against(node, mark.decision, facts, ruling)).is_some();
         let node = &mut self.world.nodes[slot];
         if node.is_unknown() {
             node.marks.end_pod_mark();
         } else if shows_life(node, mark.decision, ruling) {
             node.marks.end_pod_mark();
+            // A hang says nothing against witnesses, so it must not delay the marks of a later crash.
+            if mark.decision.is_for_hang {
+                return;
+            }
             node.marks.record_episode(self.now);
             if mark.is_enforced {
                 // A live kubelet restores its pods by itself, and no watch shows that here.

@@ -195,18 +195,34 @@ impl Judge {
     /// A restore needs a Ready Node: Kubernetes then marks the pods again if swimlet does not. After a pause of over
     /// 30 s, a kubelet may report `Ready=False` until it has checked its runtime again.
     fn review_restore(&mut self, slot: Slot) {
+        let may_hang = self.may_still_hang(&self.world.nodes[slot]);
         let (now, node) = (self.now, &mut self.world.nodes[slot]);
+        let mut verified_at = node.contact.verified_at();
+        if may_hang {
+            verified_at = verified_at.min(node.contact.kubelet_verified_at());
+        }
         if !self.leadership.is_leader() || node.is_unknown() || node.has_own_unknown() {
             node.restore = Restore::NotNeeded;
         } else if node.case.is_some()
             || !node.is_ready()
-            || node.has_any_mark()
+            // A mark for a hang lasts until the kubelet answers, which the probe may show.
+            || (node.has_any_mark() && !node.marks.is_marked_as_hung())
             || !node.is_alive(now)
             || node.checks.kubelet_fails_since().is_some()
         {
             node.restore.void_answer();
-        } else if node.restore.advance(now, node.contact.verified_at()) {
-            self.rounds.probe(now, &[node.seen.key], &mut self.outbox);
+        } else if node.restore.advance(now, verified_at) {
+            let port_verifier = may_hang.then_some(self.config.me);
+            (self.rounds).probe(now, node, port_verifier, &mut self.outbox);
         }
+    }
+
+    /// Whether its kubelet owes an echo, and this leader or an earlier one may have marked its pods for a hang.
+    /// The agent of such a host may run now and then, so the kubelet's port must answer too.
+    fn may_still_hang(&self, node: &Node) -> bool {
+        node.requests.open_since().is_some_and(|asked_at| {
+            self.world.hang_marks.contains_key(&node.seen.key)
+                || self.leadership.elected_at().is_after(asked_at)
+        })
     }
 }

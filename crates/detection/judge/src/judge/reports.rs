@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swimlet_protocol::{AgentAnswer, Check, MemberKey, Moment, NodeName, SUBJECTS_MAX};
+use swimlet_protocol::{AgentAnswer, Check, MemberKey, Moment, NodeName, PortAnswer, SUBJECTS_MAX};
 
 use super::Judge;
 use crate::asking::rounds::Request;
@@ -268,10 +268,16 @@ impl Judge {
     fn record_verification(&mut self, request: &Request, health: u8, answer: &AnswerSeen) {
         let kubelet = self.rounds.address_of(request, answer);
         let slot = self.world.nodes.slot_by_key(answer.subject);
-        let suspect = slot.filter(|slot| self.world.nodes[*slot].case.is_some());
-        let (Some(kubelet), Some(slot)) = (kubelet, suspect) else {
+        let (Some(kubelet), Some(slot)) = (kubelet, slot) else {
             return;
         };
+        let node = &mut self.world.nodes[slot];
+        if let PortAnswer::Tls { .. } = answer.port {
+            node.contact.record_kubelet_reply(request.sent_at);
+        }
+        if node.case.is_none() {
+            return;
+        }
         if answer.agent == AgentAnswer::Answers {
             return self.record_answer(slot, self.now);
         }

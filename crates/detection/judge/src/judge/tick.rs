@@ -10,7 +10,7 @@ use crate::asking::takeover::leads_from_silent_host;
 use crate::asking::verifiers::rotate;
 use crate::constants::{
     ANSWER_WITHIN, ASK_UNHEARD_AFTER, CONTROL_BURST, DIRECT_CHECK_INTERVAL, ECHO_WITHIN,
-    FAST_ROUNDS_FOR, FEW_CASES_MAX, HEARD_WITHIN, SEVERAL, TICK_IDLE, TICK_OPEN,
+    FAST_ROUNDS_FOR, FEW_CASES_MAX, HANG_COUNTS_FOR, HEARD_WITHIN, SEVERAL, TICK_IDLE, TICK_OPEN,
 };
 use crate::evidence::nodes::Slot;
 use crate::evidence::state::Node;
@@ -63,6 +63,7 @@ impl Judge {
         let now = self.now;
         let members = &mut self.world.members;
         members.retain(|_, contact| !contact.is_known() || contact.is_remembered(now));
+        (self.world.hang_marks).retain(|_, at| now.since(*at) < HANG_COUNTS_FOR);
         self.leadership.expire_lost_hosts(now, &self.world.nodes);
         if self.leadership.is_leader() {
             self.suspect_unheard();

@@ -192,7 +192,9 @@ impl Judge {
                 .requests
                 .bound_since()
                 .is_some_and(|since| since <= echo.asked_at);
-            if echo.took() <= ECHO_WITHIN || (was_bound && !node.was_down_since(echo.asked_at)) {
+            let hung_at = self.world.hang_marks.get(&node.seen.key).copied();
+            let was_down = node.was_down_since(echo.asked_at) || hung_at.is_after(echo.asked_at);
+            if echo.took() <= ECHO_WITHIN || (was_bound && !was_down) {
                 self.echoes.confirm(echo);
             }
             self.note_echo(slot);
@@ -202,7 +204,10 @@ impl Judge {
 
     /// Notes an echo by either route.
     pub(super) fn note_echo(&mut self, slot: Slot) {
-        let node = &self.world.nodes[slot];
+        let node = &mut self.world.nodes[slot];
+        if let Some(case) = &mut node.case {
+            case.record_kubelet_answer(self.now);
+        }
         if node.is_missed() || node.confirmed_at().is_some() {
             let sees_majority = self.census.seen.is_majority();
             self.echoes.note_live_suspect(self.now, sees_majority);

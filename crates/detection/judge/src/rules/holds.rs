@@ -8,7 +8,9 @@ use super::{Basis, Ruling, announced_shutdown, dead_kubelet_port, no_proof_of_li
 use crate::constants::{IN_TREE_GRACE, PROBE_PERIOD, SHARED_CAUSE_HOLD_MAX};
 use crate::evidence::suspicion::Extent;
 use crate::facts::silence::Silence;
-use crate::facts::{Disruptions, Expiry, Facts, Limits, MissingProof, PodEcho, PodRequest};
+use crate::facts::{
+    Disruptions, Expiry, Facts, HangMark, Limits, MissingProof, PodEcho, PodRequest,
+};
 use crate::interface::verdict::{Rule, Verdict};
 use crate::rules::switches::Off;
 
@@ -28,11 +30,12 @@ pub(crate) enum ChanceToObject {
 /// watch hides a request too, so a kubelet that outlived an API server may first recover or renew its Lease.
 ///
 /// It also protects a kubelet that the API server throttles. Its proof check and its pod's echo then fail,
-/// but its Node's status has the priority of its Lease. So a host that answers is asked there too.
+/// but its Node's status has the priority of its Lease. So a host that answers is asked there too, unless it
+/// hangs: a throttled kubelet still answers on its port.
 pub(crate) fn chance_to_object(facts: &Facts, mark: Ruling) -> ChanceToObject {
     let kubelet = &facts.kubelet;
     let host_answers = matches!(mark.verdict, Verdict::KubeletDown | Verdict::ApiCutOff);
-    if host_answers && kubelet.may_answer_through_node {
+    if host_answers && kubelet.may_answer_through_node && !mark.is_for_hang() {
         return ChanceToObject::AwaitsEcho;
     }
     if mark.verdict != Verdict::Unreachable || kubelet.is_silent() {
@@ -82,6 +85,8 @@ pub(crate) fn suppressed_by(
         Some(rule)
     } else if is_on(Off::SharedCause) && shared_cause(facts, limits, mark) {
         Some(Rule::SharedCause)
+    } else if hang_limit(facts, limits, mark) {
+        Some(Rule::HangLimit)
     } else if quorum(facts, limits, mark) == Quorum::Lost {
         Some(Rule::BrakeMinority)
     } else if lifts_breakers(facts, limits, mark) {
@@ -155,6 +160,12 @@ fn shared_cause(facts: &Facts, limits: &Limits, mark: Ruling) -> bool {
         && facts.missing_proof.is_some_and(is_old))
         || facts.expiry.is_some_and(is_ignoring);
     limits.has_shared_cause && may_serve && !has_expired
+}
+
+/// Keeps a storage stall from emptying a zone whose pods still serve, and the load of one hung host from
+/// taking out the next. Earlier marks stay.
+fn hang_limit(facts: &Facts, limits: &Limits, mark: Ruling) -> bool {
+    mark.is_for_hang() && limits.do_too_many_hang && facts.hang_mark == HangMark::Possible
 }
 
 /// Whether the leader sees enough of the cluster to mark a node.

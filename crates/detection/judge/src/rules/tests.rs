@@ -262,12 +262,12 @@ fn a_dead_port_needs_the_grace_period_and_any_request_that_is_possible() {
     let mut facts = Facts::cut_off_from_api();
     facts.kubelet.set_silent(Silent::No);
     facts.kubelet.first_try = lasting(46);
-    facts.peers.hung = Some(since(50));
+    facts.peers.hung_port = Some(since(50));
     each_prevents(
         &facts,
         is_marked,
         &[
-            |facts| facts.peers.hung = Some(since(51)),
+            |facts| facts.peers.hung_port = Some(since(51)),
             |facts| facts.kubelet.request = PodRequest::Impossible,
             |facts| facts.kubelet.first_try = lasting(45),
             |facts| facts.missing_proof_mut().host_answers = false,
@@ -277,6 +277,32 @@ fn a_dead_port_needs_the_grace_period_and_any_request_that_is_possible() {
     facts.kubelet.first_try = lasting(0);
     facts.kubelet.found_dead = Some((since(50), at(100)));
     assert!(is_marked(&facts), "its own agent needs no request");
+}
+
+#[test]
+fn a_hung_host_needs_5_s_and_an_unanswered_request() {
+    let mut facts = Facts::healthy();
+    facts.peers.hung_host = Some(lasting(5));
+    facts.kubelet.set_silent(Silent::ByWitnessWait);
+    assert_eq!(rule(&facts), Rule::HostHangs);
+    each_prevents(
+        &facts,
+        is_marked,
+        &[
+            |facts| facts.peers.hung_host = Some(lasting(4)),
+            |facts| facts.threshold = secs(8),
+            |facts| facts.kubelet.set_silent(Silent::ByHeartbeats),
+            |facts| {
+                let signs = &mut facts.kubelet.unanswered.signs;
+                (signs.api_server_was_lost, signs.watch_may_be_stalled) = (true, true);
+            },
+            |facts| facts.status = Some(ReadyStatus::False),
+            |facts| facts.hang_mark = HangMark::RuledOut,
+        ],
+    );
+    facts.kubelet.set_silent(Silent::No);
+    facts.is_observed_without_requests = true;
+    assert!(is_marked(&facts));
 }
 
 #[test]

@@ -161,9 +161,9 @@ fn a_host_that_hangs_and_answers_only_at_times_does_not_lack_verifiers() {
     }
     let hung = (Verdict::KubeletDown, Rule::PortDeadAndHeartbeatsSilent);
     let mut verdicts = cluster.verdicts("n5");
-    verdicts.retain(|(verdict, _)| *verdict != Verdict::Unreachable);
+    // Each silence and each hang marks only the replicas, and no agent answers for a restore.
+    verdicts.retain(|it| it.0 != Verdict::Unreachable && it.1 != Rule::HostHangs);
     assert_eq!(verdicts, [hung; 2], "one for each step");
-    // Each silence outlasts only the replicas' threshold, and no agent answers for a restore.
     assert_eq!(
         cluster.marks("n5").last(),
         Some(&Node(Verdict::KubeletDown))

@@ -16,6 +16,7 @@ mod diagnostics;
 mod fake_cluster;
 mod fallback;
 mod false_reports;
+mod hangs;
 mod invalidation;
 mod kubelet;
 mod last_resort;

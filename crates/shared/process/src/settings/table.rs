@@ -285,6 +285,13 @@ pub(super) const SETTINGS: &[Setting] = &[
         help: "Set the replicas that swimlet marked back to Ready if their host returns before its Node is marked",
     },
     Setting {
+        key: "mark-hung-hosts",
+        role: For::Aggregator,
+        value: "BOOL",
+        default: Some("true"),
+        help: "Take a host's replicas out of their Services once its agent and its kubelet have hung for 5 s",
+    },
+    Setting {
         key: "kubeconfig",
         role: For::Aggregator,
         value: "FILE",

@@ -197,6 +197,7 @@ fn suppressed(rule: Rule) -> EventContent {
         Rule::SharedCause => {
             "many nodes lack proof of life at once, which points to a shared cause"
         }
+        Rule::HangLimit => "too many hosts hang, so this one gets its whole grace period",
         Rule::Hold => "it has the swimlet.dev/hold annotation",
         Rule::Paused => "writes are paused by the swimlet.dev/pause annotation",
         Rule::Overtaken => "newer evidence cancelled the decision",

@@ -16,6 +16,8 @@ pub(crate) struct Contact {
     verified_at: Option<Moment>,
     left_at: Option<Moment>,
     packet_at: Option<Moment>,
+    /// When the latest check of the kubelet's port was requested that got an answer.
+    kubelet_verified_at: Option<Moment>,
 }
 
 impl Contact {
@@ -40,6 +42,11 @@ impl Contact {
     /// Records a verifier's reply. It may have been queued, so it proves life only at `asked_at`.
     pub(crate) fn record_reply(&mut self, asked_at: Moment) {
         self.verified_at = Some(self.verified_at.at_least(asked_at));
+    }
+
+    /// Like [`Self::record_reply`], for the kubelet's answer on its port.
+    pub(crate) fn record_kubelet_reply(&mut self, asked_at: Moment) {
+        self.kubelet_verified_at = Some(self.kubelet_verified_at.at_least(asked_at));
     }
 
     pub(crate) fn leave(&mut self, at: Moment) {
@@ -87,6 +94,10 @@ impl Contact {
     /// When the latest request was sent that the agent itself has answered.
     pub(crate) const fn verified_at(&self) -> Option<Moment> {
         self.verified_at
+    }
+
+    pub(crate) const fn kubelet_verified_at(&self) -> Option<Moment> {
+        self.kubelet_verified_at
     }
 
     /// The latest time at which the agent surely lived and could reach this aggregator.

@@ -26,6 +26,8 @@ pub(crate) struct Marks {
 pub(crate) struct Write {
     pub(crate) episode: u64,
     pub(crate) verdict: Verdict,
+    /// Whether its rule is that for a hung host, which leads to no second step.
+    pub(crate) is_for_hang: bool,
     /// When the decision's evidence began.
     pub(crate) began: Moment,
     /// The fingerprint of the node's Lease in that evidence.
@@ -96,6 +98,7 @@ impl Marks {
         let inherited = Write {
             episode: 0,
             verdict: verdict.unwrap_or(Verdict::Unreachable),
+            is_for_hang: false,
             began: now,
             lease: None,
             at: now,
@@ -129,7 +132,9 @@ impl Marks {
         };
         match outcome {
             WriteOutcome::PodsOnly | WriteOutcome::WouldMarkPods => {
-                let earlier = self.pods.map(|mark| mark.since);
+                // A hang does not count towards the delay of another failure.
+                let is_alike = |mark: &PodMark| mark.decision.is_for_hang == write.is_for_hang;
+                let earlier = self.pods.filter(is_alike).map(|mark| mark.since);
                 let settling_since = self.pods.and_then(|mark| mark.settling_since);
                 let stuck_since = self.pods.and_then(|mark| mark.stuck_since);
                 let has_retried = self.pods.is_some_and(|mark| mark.has_retried);
@@ -284,6 +289,11 @@ impl Marks {
     /// Whether the pods are marked on a decision that still holds.
     pub(crate) fn is_marking_pods(&self) -> bool {
         self.pods.is_some_and(|mark| mark.is_current)
+    }
+
+    /// Whether the pods are marked because the host hung, and no other rule has marked them since.
+    pub(crate) fn is_marked_as_hung(&self) -> bool {
+        self.pods.is_some_and(|mark| mark.decision.is_for_hang)
     }
 
     /// Whether the second step is marking them.

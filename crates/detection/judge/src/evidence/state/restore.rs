@@ -20,7 +20,7 @@ pub(crate) enum Restore {
     AwaitsHost,
     /// The host seems to be back since `since`.
     AwaitsAnswer { since: Moment, probed_at: Moment },
-    /// The agent has answered a probe from after its return.
+    /// The host has passed a probe from after its return.
     Answered { at: Moment },
     /// Pods were restored. Their kubelet's first report may yet show that one has failed meanwhile.
     Restored { at: Moment },
@@ -46,8 +46,8 @@ impl Restore {
         }
     }
 
-    /// Moves on while the host seems to be back. `verified_at` is when the latest probe that its agent has
-    /// answered was sent. Returns whether to probe it now.
+    /// Moves on while the host seems to be back. `verified_at` is when the latest probe that it has
+    /// passed was sent. Returns whether to probe it now.
     pub(crate) fn advance(&mut self, now: Moment, verified_at: Option<Moment>) -> bool {
         let probing = |since| Self::AwaitsAnswer {
             since,

@@ -3,7 +3,7 @@ use crate::AnswerSeen;
 use crate::constants::{ANSWER_WITHIN, ROUND_SLACK};
 use crate::facts::tests::Scene;
 use crate::tests::{
-    HANG, NO_PATH, ONLY_AGENT, ONLY_PORT, REFUSAL, SILENCE, at, each_causes, each_prevents,
+    HANG, NO_PATH, ONLY_AGENT, ONLY_PORT, REFUSAL, SILENCE, TLS, at, each_causes, each_prevents,
 };
 
 /// Two rounds with these answers, at 96 s and 97 s.
@@ -105,10 +105,50 @@ fn rounds_expire_when_the_next_one_is_long_overdue() {
 
 #[test]
 fn neither_a_firewall_nor_one_verifier_makes_a_port_hung() {
-    let hung_since = |answers| verified(answers).facts().peers.hung.map(Silence::began);
+    let hung_since = |answers| {
+        verified(answers)
+            .facts()
+            .peers
+            .hung_port
+            .map(Silence::began)
+    };
     assert_eq!(hung_since(&[HANG; 2]), Some(at(96)));
     assert_eq!(hung_since(&[HANG]), None);
     assert_eq!(hung_since(&[REFUSAL; 2]), None);
+}
+
+#[test]
+fn a_host_hangs_only_if_two_witnesses_have_lost_both_programs_in_two_rounds() {
+    const fn without_port(answer: AnswerSeen) -> AnswerSeen {
+        AnswerSeen {
+            port_baseline: false,
+            ..answer
+        }
+    }
+    const fn without_agent(answer: AnswerSeen) -> AnswerSeen {
+        AnswerSeen {
+            agent_reached: None,
+            ..answer
+        }
+    }
+    each_prevents(
+        &verified(&[HANG; 2]),
+        |scene| scene.facts().peers.hung_host.map(Silence::began) == Some(at(96)),
+        &[
+            |scene| *scene = verified(&[HANG, SILENCE]),
+            |scene| *scene = verified(&[HANG, without_port(HANG)]),
+            |scene| *scene = verified(&[HANG, without_agent(HANG)]),
+            |scene| *scene = verified(&[TLS, HANG, HANG]),
+            |scene| *scene = Scene::new(|node| node.verify(96, &[HANG; 2])),
+            |scene| scene.node.contact.leave(at(96)),
+            |scene| scene.node.echo(97),
+            |scene| (98..=99).for_each(|time| scene.node.verify(time, &[SILENCE; 2])),
+            |scene| {
+                scene.node.verify(98, &[REFUSAL]);
+                (99..=100).for_each(|time| scene.node.verify(time, &[HANG; 2]));
+            },
+        ],
+    );
 }
 
 #[test]

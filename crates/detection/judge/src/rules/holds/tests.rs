@@ -38,6 +38,7 @@ fn crash(change: fn(&mut Due)) -> Due {
         seen: SeenShare { alive: 6, of: 10 },
         is_quorum_confirmed: true,
         is_pool_full: false,
+        do_too_many_hang: false,
         has_several_zones: true,
     };
     let due = Due {
