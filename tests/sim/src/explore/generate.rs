@@ -2,13 +2,16 @@
 
 mod faults;
 
+use std::collections::BTreeSet;
+
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
 use crate::scenario::{Event, Scenario};
 use faults::{crash, fault, shutdown, target};
 use swimlet_scenario::{
-    Block, Fault, Latency, Network, Port, Ppm, Profile, Span, Start, Target, Topology,
+    Block, Fault, KubeletState, Latency, Network, Part, Port, Ppm, Profile, Span, Start, Target,
+    Topology,
 };
 
 /// The size limit of most clusters: large enough that not every member probes every other, and
@@ -196,6 +199,46 @@ fn bad_day(rng: &mut Rng, topology: &Topology, plan: &Plan) -> [Event; 2] {
         times: 1,
         what,
     })
+}
+
+/// Draws hosts whose kubelet and agent hang within seconds of each other. Some agents then run now and then.
+pub(super) fn hangs(rng: &mut Rng, scenario: &Scenario) -> Vec<Event> {
+    let latest = scenario.faults.iter().map(|event| event.at).max();
+    let latest = latest.unwrap_or_default().duration().as_secs().max(40);
+    let mut events = Vec::new();
+    for _ in 0..rng.between(1, 3) {
+        let count = rng.pick(&[1, 1, 1, 2, 4]);
+        let nodes = BTreeSet::from_iter((0..count).map(|_| rng.node(&scenario.topology)));
+        let target = Target::Nodes(nodes.into_iter().collect());
+        let (at, lasts) = (rng.between(8, latest), rng.pick(&[4, 8, 20, 45, 70]));
+        let [kubelet_at, agent_at] = [(); 2].map(|()| at * 1_000 - rng.pick(&[0, 0, 700, 7_000]));
+        let times = rng.pick(&[1, 1, 2, 5]).min(lasts / 4);
+        let (every, runs_for) = (lasts * 1_000 / times, rng.pick(&[200, 1_000, 3_000]));
+        events.push(Event {
+            name: None,
+            at: Span::from_millis(kubelet_at),
+            lasts: Some(Span::from_secs(lasts)),
+            every: Span::ZERO,
+            times: 1,
+            what: Fault::Kubelet {
+                drops_healthz: false,
+                target: target.clone(),
+                state: KubeletState::Hung,
+            },
+        });
+        events.push(Event {
+            name: None,
+            at: Span::from_millis(agent_at),
+            lasts: Some(Span::from_millis(every - runs_for * u64::from(times > 1))),
+            every: Span::from_millis(every * u64::from(times > 1)),
+            times: u32::try_from(times).unwrap_or(1),
+            what: Fault::Freeze {
+                target,
+                part: Part::Agent,
+            },
+        });
+    }
+    events
 }
 
 /// Draws the schedule of a fault that begins within the second `at`.

@@ -1,10 +1,10 @@
 //! Adds random pools, database pods, a fencer, Services, obstacles to heartbeat requests and to the marks of pods,
-//! and starved aggregators to a seed's schedule.
+//! hung hosts and starved aggregators to a seed's schedule.
 
 use std::num::NonZeroU32;
 
 use super::external::sometimes_make_external;
-use super::generate::{Rng, generate};
+use super::generate::{Rng, generate, hangs};
 use crate::invariants::STARVED_EXTRA_TIME;
 use crate::scenario::{Feature, Pool, Scenario, ScenarioFile, Setting};
 use swimlet_scenario::{Profile, Span};
@@ -12,6 +12,7 @@ use swimlet_scenario::{Profile, Span};
 /// Separates these random numbers from those of the faults and of the world.
 const STREAM: u64 = u64::from_be_bytes(*b"settings");
 const SERVICES_STREAM: u64 = u64::from_be_bytes(*b"services");
+const HANGS_STREAM: u64 = u64::from_be_bytes(*b"stutters");
 
 /// Generates the scenario of [`generate`], with random settings for about half of the seeds. A few
 /// become long runs in external mode.
@@ -23,6 +24,12 @@ pub fn generate_file(seed: u64) -> ScenarioFile {
         add_settings(&mut file, &mut rng);
     }
     add_services(&mut file, &mut Rng::new(seed ^ SERVICES_STREAM));
+    let mut rng = Rng::new(seed ^ HANGS_STREAM);
+    if rng.one_in(3) {
+        let hangs = hangs(&mut rng, &file.scenario);
+        file.scenario.faults.extend(hangs);
+        file.scenario.faults.sort_by_key(|event| event.at);
+    }
     sometimes_make_external(&mut file, seed);
     file
 }

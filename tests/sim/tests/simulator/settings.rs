@@ -47,7 +47,7 @@ fn the_invariants_detect_a_judge_that_ignores_a_setting() {
 
 #[test]
 fn random_settings_keep_the_faults_round_trip_and_cover_every_feature() {
-    let mut kinds = Vec::new();
+    let (mut kinds, mut stutters) = (Vec::new(), 0);
     for seed in 0..100 {
         let file = generate_file(seed);
         let (mut faults, original) = (file.scenario.faults.clone(), generate(seed));
@@ -55,7 +55,10 @@ fn random_settings_keep_the_faults_round_trip_and_cover_every_feature() {
         if file.scenario.lasts > original.lasts {
             faults.retain(|fault| fault.lasts.is_some() || original.faults.contains(fault));
         }
-        assert_eq!(faults, original.faults);
+        let (kept, hangs): (Vec<_>, Vec<_>) =
+            (faults.into_iter()).partition(|fault| original.faults.contains(fault));
+        assert_eq!(kept, original.faults);
+        stutters += hangs.iter().filter(|fault| fault.times > 1).count();
         assert_eq!(ScenarioFile::parse(&file.to_toml().unwrap()).unwrap(), file);
         for setting in &file.settings {
             let kind = std::mem::discriminant(&setting.what);
@@ -65,6 +68,7 @@ fn random_settings_keep_the_faults_round_trip_and_cover_every_feature() {
         }
     }
     assert_eq!(kinds.len(), 12);
+    assert!(stutters >= 10, "{stutters}");
 }
 
 #[test]
