@@ -173,6 +173,14 @@ impl Node {
         self.restart_kubelet()
     }
 
+    /// Its container runtime.
+    ///
+    /// # Errors
+    /// If the node has never had one.
+    pub fn containerd(&self) -> Result<Process> {
+        self.service("containerd")
+    }
+
     /// Kills containerd and starts it again. Containers keep running.
     ///
     /// # Errors

@@ -16,6 +16,7 @@ mod external;
 mod fencing;
 mod guides;
 mod habits;
+mod hangs;
 mod healthy_nodes;
 mod image;
 mod impact;
@@ -92,6 +93,7 @@ const STAGES: &[Stage] = stages! {
         "a_crashed_node_is_marked_and_its_pods_leave_their_service": crashes::worker_crashes,
         "the_plugin_explains_why_a_node_was_marked": plugin::explains_a_mark,
         "a_follower_takes_over_and_marks_the_leaders_node": crashes::leaders_node_crashes,
+        "a_hung_host_loses_its_replica_until_its_kubelet_answers": hangs::brief,
     }
     pod_network::cluster() => {
         "pod_network_that_never_worked_is_found": pod_network::never_worked,
@@ -151,6 +153,20 @@ const STAGES: &[Stage] = stages! {
         "full_pods_are_not_evicted_by_a_drain_in_a_pause": services::drain,
         "full_pods_are_restored_by_the_next_leader_within_3_s": services::leader_changes,
         "full_pods_leave_once_another_host_of_their_service_returns": services::two_hosts,
+    }
+
+    // The part `hangs`.
+    hangs::cluster() => {
+        "full_hangs_of_4_s_or_of_one_program_and_restarts_mark_nothing": hangs::lesser_faults,
+        "full_hangs_of_20_s_end_within_3_s_and_evict_close_and_fence_nothing": hangs::twenty_seconds,
+        "full_hangs_of_an_overloaded_machine_mark_no_node_and_leave_no_pod_marked": hangs::overload,
+    }
+    defaults::cluster(Setup::new(6, 0)) => {
+        "full_hangs_a_replica_leaves_in_8_s_and_5_times_as_soon_as_with_kubernetes": hangs::beside_kubernetes,
+    }
+    defaults::cluster(leases_off::setup(6)) => {
+        "full_hangs_with_leases_off_a_replica_leaves_in_8_s": hangs::with_leases_off,
+        "full_hangs_mark_nothing_early_if_the_rule_is_off": hangs::turned_off,
     }
 
     // The part `guides`.
@@ -308,6 +324,12 @@ const STAGES: &[Stage] = stages! {
     }
 
     // The part `vm`.
+    virtual_machine::cluster(Leases::Default) => {
+        "full_vm_saturated_cpus_cause_no_early_mark_in_three_trials": virtual_machine::hangs::saturated_cpus,
+    }
+    virtual_machine::cluster(Leases::Default) => {
+        "full_vm_without_memory_a_replica_leaves_within_10_s_in_three_trials": virtual_machine::hangs::no_memory,
+    }
     virtual_machine::cluster(Leases::Off) => {
         "full_vm_the_connection_cleaner_works_under_apparmor": virtual_machine::connection_cleaner,
         "full_vm_a_poweroff_is_marked_within_10_s": virtual_machine::poweroff,

@@ -3,6 +3,8 @@
 //!
 //! A boot is expensive, so a scenario leaves the guest as its fault left it, and the next one boots it.
 
+pub(crate) mod hangs;
+
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -25,6 +27,9 @@ const NAME: &str = "vm";
 const BOOT_DEADLINE: Duration = Duration::from_mins(10);
 /// The documented time from the end of an orderly shutdown to the mark, and the bound for a panic's first step.
 const MARKED_WITHIN: Duration = Duration::from_secs(10);
+/// A tmpfs leaves no room for the programs' code, and the OOM killer cannot free it. The kernel still
+/// accepts connections.
+const FILL_MEMORY: &str = "mount -t tmpfs -o size=100% tmpfs /mnt && cat /dev/zero >/mnt/fill";
 
 /// Two of the documented settings of node Leases.
 #[derive(Clone, Copy)]
@@ -242,14 +247,12 @@ pub(crate) async fn kernel_panic(world: World) -> World {
     world
 }
 
-/// A tmpfs leaves no room for the programs' code, and the OOM killer cannot free it. The kernel still
-/// accepts connections. The guest is unusable afterwards.
+/// The guest is unusable afterwards.
 pub(crate) async fn out_of_memory(world: World) -> World {
-    const FILL: &str = "mount -t tmpfs -o size=100% tmpfs /mnt && cat /dev/zero >/mnt/fill";
     let guest = boot_and_join(&world).await;
     proof::wait_all_passing(&world).await;
     let marks = MarkCounter::start(&world);
-    guest.start_shell(FILL).await.unwrap();
+    guest.start_shell(FILL_MEMORY).await.unwrap();
     assert!(time_to_mark(&world, "its memory began to fill").await <= Duration::from_secs(85));
     // The kernel decides whether the agent stalls too. One that still runs reports its kubelet.
     let explained = eventually(SOON, "explain to name the cause", async || {
