@@ -60,6 +60,7 @@ pub(crate) struct Request {
 pub(crate) struct Planned {
     slot: Slot,
     verifiers: Vec<MemberKey>,
+    surviving_hosts: Option<usize>,
     /// The time until the case's round after this one.
     interval: Duration,
     /// Whether the round that this one evicts from the case had enough witnesses.
@@ -101,6 +102,7 @@ impl Rounds {
             Planned {
                 slot,
                 verifiers: verifiers::choose(view.world, node, turn),
+                surviving_hosts: verifiers::surviving_hosts(view.world, node),
                 interval: round_interval(view, node, case),
                 evicts_full: evicted.is_some_and(|oldest| view.is_full(node, oldest)),
                 has_quorum: began.is_some_and(|began| view.has_quorum_since(began)),
@@ -135,7 +137,8 @@ impl Rounds {
             }
             if let Some(case) = &mut node.case {
                 let addresses = u8::try_from(subjects.len()).unwrap_or(u8::MAX);
-                let opened = Round::new(round, now, addresses, planned.has_quorum);
+                let mut opened = Round::new(round, now, addresses, planned.has_quorum);
+                opened.surviving_hosts = planned.surviving_hosts;
                 case.open_round(opened, planned.evicts_full, planned.interval);
                 case.note_asked(&planned.verifiers, self.turn);
             }

@@ -47,6 +47,18 @@ pub(crate) fn choose(world: &World, node: &Node, turn: usize) -> Vec<MemberKey> 
     chosen
 }
 
+/// Returns how many hosts can still verify a node, if its observers are known and some have failed too.
+pub(crate) fn surviving_hosts(world: &World, node: &Node) -> Option<usize> {
+    let mut listed = node.observers.members.iter();
+    let has_failed = |key: &MemberKey| world.host_node(*key).and_then(Node::confirmed_at).is_some();
+    if node.observers.is_stale || !listed.any(has_failed) {
+        return None;
+    }
+    let verifiers = candidates(world, node).into_iter();
+    let verifiers = verifiers.chain(aggregators(world, node));
+    Some(BTreeSet::from_iter(verifiers.filter_map(|key| world.host_of(key))).len())
+}
+
 /// The zones that must confirm a node's failure during a mass failure: those with a possible
 /// verifier, and those with a silent observer or aggregator that may be alive. Such a member may be
 /// cut off from the leader only, and still reach the node.

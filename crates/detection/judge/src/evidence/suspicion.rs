@@ -98,6 +98,8 @@ pub(crate) struct Round {
     had_quorum: bool,
     /// The number of addresses that each verifier must check, across all datagrams of the round.
     addresses: u8,
+    /// The number of hosts that could verify the node, if some of its observers had failed too.
+    pub(crate) surviving_hosts: Option<usize>,
     answers: BTreeMap<MemberKey, Findings>,
 }
 
@@ -423,6 +425,7 @@ impl Round {
             asked_at: now,
             had_quorum,
             addresses,
+            surviving_hosts: None,
             answers: BTreeMap::new(),
         }
     }

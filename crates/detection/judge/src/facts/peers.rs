@@ -300,16 +300,19 @@ impl View<'_> {
     }
 
     /// How many hosts must find a node silent in this round. Hosts without a path to it are not
-    /// counted as available.
+    /// counted as available. If its observers have failed with it, only the remaining verifiers can have a path.
     fn witnesses_needed_in(&self, node: &Node, round: &Round) -> usize {
         let needed = self.witnesses_needed(node);
-        if needed <= WITNESSES_MIN || round.answers().all(|(_, found)| found.has_path()) {
+        if needed <= WITNESSES_MIN {
             return needed;
         }
-        let answered = self.votes(node, round, |_| true).len();
-        let without_path = answered - self.votes(node, round, Findings::has_path).len();
-        let others = self.census.other_hosts(node.name());
-        let available = others.saturating_sub(without_path);
+        let mut available = round.surviving_hosts.unwrap_or(usize::MAX);
+        if !round.answers().all(|(_, found)| found.has_path()) {
+            let answered = self.votes(node, round, |_| true).len();
+            let without_path = answered - self.votes(node, round, Findings::has_path).len();
+            let others = self.census.other_hosts(node.name());
+            available = available.min(others).saturating_sub(without_path);
+        }
         available.clamp(WITNESSES_MIN, needed)
     }
 

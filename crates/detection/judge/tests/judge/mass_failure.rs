@@ -82,6 +82,46 @@ fn the_rest_of_a_failing_zone_is_verified_without_failure_reports() {
     );
 }
 
+/// Two aggregators, and 33 nodes. `n18` and its ten observers, the first by name, make up one of three zones.
+fn with_all_observers_in_one_zone() -> (FakeCluster, Vec<usize>) {
+    let zone = Vec::from_iter([0, 1].into_iter().chain(10..=18));
+    let mut cluster = FakeCluster::empty(Profile::Default);
+    cluster.aggregators.remove("agg-2");
+    for index in 0..33 {
+        let others = ["a", "b"][index % 2];
+        let name = if zone.contains(&index) { "c" } else { others };
+        cluster.add(&format!("n{index}"), name);
+    }
+    cluster.warm_up();
+    cluster.update_hosts(0..33, |host| host.lease = None);
+    cluster.host("n18").unobserved = true;
+    (cluster, zone)
+}
+
+#[test]
+fn two_aggregators_witness_a_node_whose_observers_fail_with_it() {
+    let (mut cluster, zone) = with_all_observers_in_one_zone();
+    let failed_at = cluster.now;
+    cluster.update_hosts(zone, |host| host.power = false);
+    cluster.run_until(secs(60), |cluster| cluster.marked_nodes() == 11);
+    let took = cluster.marked_after("n18", failed_at).unwrap();
+    assert!(took <= secs(9), "{took:?}");
+    let mut decisions = cluster.decisions.iter().map(|(_, decision)| decision);
+    let decision = decisions
+        .rfind(|it| it.node.name.as_str() == "n18")
+        .unwrap();
+    assert_eq!(decision.evidence.witnesses.len(), 2);
+}
+
+#[test]
+fn a_node_that_is_cut_off_together_with_its_observers_is_not_marked() {
+    let (mut cluster, zone) = with_all_observers_in_one_zone();
+    cluster.update_hosts(zone, |host| host.side = 1);
+    cluster.run(secs(90));
+    assert_eq!(cluster.verdict("n18"), Verdict::MeshCutOff);
+    assert_eq!(cluster.decided_marks, []);
+}
+
 /// Otherwise the leader of a two-zone cluster would lose its quorum by verifying one zone.
 #[test]
 fn a_node_that_is_verified_without_an_accuser_counts_as_alive() {
