@@ -38,6 +38,9 @@ pub(crate) struct Requester {
 /// Why a kubelet is to be asked, the most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Reason {
+    /// Like [`Self::NewSilence`], but too few peers can check the node, so no sample can stand in for it. A zone's
+    /// such nodes take turns with its others.
+    Unwitnessed,
     /// The kubelet has not been asked since peers began to miss the node.
     NewSilence,
     /// Its latest answer is too old, or it lacks proof of life.
@@ -233,12 +236,14 @@ pub(crate) fn suspects(view: &View<'_>) -> Vec<Slot> {
     let with_reason = |(slot, node)| Some((reason_to_ask(view, node)?, 0, node, slot));
     let mut due: Vec<_> = view.world.nodes.entries().filter_map(with_reason).collect();
     due.sort_unstable_by_key(|(reason, _, node, _)| match reason {
-        Reason::NewSilence => (*reason, None, node.seen.key),
+        Reason::Unwitnessed | Reason::NewSilence => (*reason, None, node.seen.key),
         _ => (*reason, node.requests.asked_at(), node.seen.key),
     });
-    let mut turns: BTreeMap<&Zone, usize> = BTreeMap::new();
-    for (_, turn, node, _) in &mut due {
-        let taken = turns.entry(&node.seen.zone).or_default();
+    let mut turns: BTreeMap<(&Zone, bool), usize> = BTreeMap::new();
+    for (reason, turn, node, _) in &mut due {
+        let queue = (&node.seen.zone, *reason == Reason::Unwitnessed);
+        *reason = Reason::NewSilence.max(*reason);
+        let taken = turns.entry(queue).or_default();
         *taken += 1;
         *turn = *taken;
     }
@@ -254,7 +259,12 @@ fn reason_to_ask(view: &View<'_>, node: &Node) -> Option<Reason> {
     let asked_at = node.requests.asked_at();
     let waited = |gap| !asked_at.is_younger(view.now, gap);
     match view.missed_since(node) {
-        Some(since) if waited(ASK_GAP_MIN) && !asked_at.is_after(since) => Some(Reason::NewSilence),
+        Some(since) if waited(ASK_GAP_MIN) && !asked_at.is_after(since) => {
+            Some(match node.last().verdict {
+                Verdict::Unverifiable => Reason::Unwitnessed,
+                _ => Reason::NewSilence,
+            })
+        }
         // The request may have timed out in the etcd election that its node's failure caused.
         Some(_) if waited(ASK_GAP_MIN) && node.requests.has_failed_once() => Some(Reason::Again),
         _ if !waited(ASK_AGAIN_AFTER) => None,

@@ -39,6 +39,25 @@ fn a_limited_number_of_pods_is_kept_until_their_nodes_are_listed() {
     assert_eq!(requester.take_unplaced(&name(0)), agent_pod(1, 1));
 }
 
+/// The rate limit may postpone a request by half a minute, and its wait of 35 s would begin only then.
+#[test]
+fn nodes_without_witnesses_take_turns_with_the_others() {
+    let mut scene = Scene::new(|_| ());
+    for number in 1..=4 {
+        scene.peer(number).add_pod();
+        scene.peer(number).miss(90);
+    }
+    let order = |scene: &Scene| {
+        let slots = suspects(&scene.view()).into_iter();
+        Vec::from_iter(slots.map(|slot| scene.world.nodes[slot].seen.key.0))
+    };
+    assert_eq!(order(&scene), [1, 2, 3, 4]);
+    for number in [3, 4] {
+        (scene.peer(number)).record_verdict(at(96), Verdict::Unverifiable, Rule::TooFewVerifiers);
+    }
+    assert_eq!(order(&scene), [1, 3, 2, 4]);
+}
+
 /// The nodes 1 and 2 have had open requests since 90 s.
 fn two_unanswered() -> Scene {
     let mut scene = Scene::new(|_| ());
