@@ -272,6 +272,12 @@ impl EchoHealth {
         since.filter(|_| node.requests.is_bound())
     }
 
+    /// Whether [`Self::sample_unanswered`] would hold if the suspect had not been asked itself.
+    pub(crate) fn has_sample_for(&self, node: &Node) -> bool {
+        let since = self.sample_since(node, None, |sample| &sample.unanswered);
+        since.is_some() && node.requests.is_bound()
+    }
+
     /// Like [`Self::sample_unanswered`], for requests through Nodes.
     pub(crate) fn node_sample_unanswered(&self, node: &Node) -> Option<Moment> {
         let asked_at = node.node_requests.asked_at();

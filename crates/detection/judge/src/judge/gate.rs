@@ -112,9 +112,17 @@ impl Judge {
         let Some(mark) = ruling.filter(|ruling| ruling.is_due && is_alike(ruling)) else {
             return Some(Rule::Overtaken);
         };
+        let had_chance = match holds::chance_to_object(facts, mark) {
+            ChanceToObject::Given => true,
+            // A request sent after the decision does not withdraw it, while its zone's sample is unanswered.
+            ChanceToObject::AwaitsEcho => {
+                node.requests.asked_at().is_after(decision.at) && self.echoes.has_sample_for(node)
+            }
+            ChanceToObject::AwaitsRenewal => false,
+        };
         let is_overtaken = !node.can_become_unknown()
             || !self.may_write(node, facts, ruling, Step::Replicas)
-            || holds::chance_to_object(facts, mark) != ChanceToObject::Given;
+            || !had_chance;
         self.suppressed_by(
             node,
             facts,

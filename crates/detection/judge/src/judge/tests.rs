@@ -16,11 +16,11 @@ use swimlet_protocol::MemberKey;
 
 use super::gate::Gate;
 use super::*;
+use crate::evidence::echo::Echo;
 use crate::evidence::nodes::Slot;
 use crate::evidence::state::Contact;
 use crate::evidence::suspicion::Extent;
-use crate::facts::PodEcho;
-use crate::facts::{Facts, Reachability};
+use crate::facts::{Facts, PodEcho, PodRequest, Reachability};
 use crate::rules::{self, Ruling};
 use crate::tests::{
     SILENCE, at, each_causes, each_prevents, lasting, node, prompt_echo, queued, secs, with,
@@ -538,4 +538,44 @@ fn two_decisions_in_one_tick_cannot_exceed_a_pools_limit() {
     assert!(!scene.judge.breakers.pools.would_exceed_limit(&other));
     scene.decide();
     assert!(scene.judge.breakers.pools.would_exceed_limit(&other));
+}
+
+/// In a large zone, each node gets its own request sooner or later. Its mark would otherwise be decided twice.
+#[test]
+fn a_later_request_withdraws_no_decision_while_the_sample_is_unanswered() {
+    let mut scene = crash();
+    for mut sampled in (10..30).map(node) {
+        sampled.miss(96);
+        sampled.ask(97);
+        scene.judge.world.nodes.insert(sampled);
+    }
+    scene.decide();
+    scene.judge.now = at(101);
+    scene.node_mut().ask(101);
+    let kubelet = &mut scene.facts.kubelet;
+    (kubelet.request, kubelet.echo) = (PodRequest::Pending, PodEcho::InTransit);
+    each_prevents(
+        &scene,
+        |scene| {
+            let mut scene = scene.clone();
+            (scene.judge.echoes).take_samples(at(101), &scene.judge.world.nodes);
+            scene.reconsider();
+            scene.node().marks.pending().is_some()
+        },
+        &[
+            |scene| scene.peer(10).echo(100),
+            |scene| {
+                let (asked_at, seen_at) = (at(98), at(101));
+                scene.judge.echoes.confirm(Echo { asked_at, seen_at });
+            },
+            |scene| {
+                scene.node_mut().requests = Default::default();
+                scene.node_mut().add_pod();
+            },
+            |scene| {
+                let kubelet = &mut scene.facts.kubelet;
+                (kubelet.request, kubelet.echo) = (PodRequest::Failed, PodEcho::NotAwaited);
+            },
+        ],
+    );
 }
