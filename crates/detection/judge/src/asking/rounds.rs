@@ -338,8 +338,9 @@ fn subjects(node: &Node) -> Vec<VerifySubject> {
 
 /// The cases whose round is due. If there is one, those due within [`ROUND_SLACK`] join it.
 ///
-/// If they exceed the `budget`, those that have begun come first, so that some finish. Nodes whose replicas
-/// are marked come after those whose replicas still get traffic, and marked Nodes come last.
+/// If they exceed the `budget`, those that have begun come first, so that some finish. Those that have finished
+/// wait for something else, and follow those that have not begun. Nodes whose replicas are marked come after
+/// those whose replicas still get traffic, and marked Nodes come last.
 fn due_cases<'a>(view: &View<'a>, budget: usize) -> Vec<(Slot, &'a Suspicion)> {
     let nodes = &view.world.nodes;
     let due_by = |time| {
@@ -347,17 +348,19 @@ fn due_cases<'a>(view: &View<'a>, budget: usize) -> Vec<(Slot, &'a Suspicion)> {
         let cases = nodes.entries().filter_map(case_of);
         cases.filter(move |(_, case)| view.verifies(case) && case.next_round_at() <= time)
     };
-    if due_by(view.now).next().is_none() {
+    if budget == 0 || due_by(view.now).next().is_none() {
         return Vec::new();
     }
     let mut due: Vec<_> = due_by(view.now + ROUND_SLACK).collect();
-    due.sort_unstable_by_key(|(slot, case)| {
+    let is_short = due.len() > budget;
+    due.sort_by_cached_key(|(slot, case)| {
         let node = &nodes[*slot];
         let has_begun = (1..ROUNDS_KEPT).contains(&case.rounds().count());
         (
             node.is_marked(),
             !node.is_undecided(),
             node.marks.pods().is_some(),
+            is_short && view.has_all_rounds(node),
             !has_begun,
             case.next_round_at(),
             node.name(),

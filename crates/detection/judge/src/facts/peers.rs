@@ -287,6 +287,14 @@ impl View<'_> {
             && self.votes(node, round, Findings::is_silence).len() >= needed
     }
 
+    /// Whether the stored rounds are all that a mark needs.
+    pub(crate) fn has_all_rounds(&self, node: &Node) -> bool {
+        let mut full = current_rounds(node)
+            .rev()
+            .filter(|round| self.is_full(node, round));
+        full.next().is_some_and(Round::had_quorum) && full.nth(ROUNDS_MIN as usize - 2).is_some()
+    }
+
     /// Whether this aggregator had a quorum when it sent the latest full round.
     pub(super) fn majority_confirms(&self, node: &Node) -> bool {
         let latest = current_rounds(node).rfind(|round| self.is_full(node, round));
