@@ -44,10 +44,10 @@ micro *arguments:
 plots:
     cargo run --package swimlet-bench -- plot bench/results --into docs/benchmarks
 
-# Run api, cleaner, connections, e2e, fencing or mass of docs/benchmarks.md into target/reports/; page retakes docs/status-page.png.
+# Run api, cleaner, connections, e2e or fencing of docs/benchmarks.md into target/reports/; page retakes docs/status-page.png.
 report name:
-    {{ if name =~ "^(mass|page)$" { "" } else { "tests/run --prepare" } }}
-    cargo {{ if name == "mass" { "bench" } else { "test" } }} --workspace --bench {{name}}_report
+    {{ if name == "page" { "" } else { "tests/run --prepare" } }}
+    cargo test --workspace --bench {{name}}_report
 
 # Fire and resolve SwimletNodesUnreported, which is too slow for the test suite; half an hour.
 long-night:

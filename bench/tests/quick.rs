@@ -26,6 +26,7 @@ fn main() -> ExitCode {
         Trial::test("slow-clock", || {
             quick("scale", &["--phases=one", "--leases=slow", "--slowdown=2"])
         }),
+        Trial::test("endpoints", || quick("scale", &["--phases=endpoints"])),
         Trial::test("stall", || quick("scale", &["--phases=stall"])),
         Trial::test("udp-loss", || {
             quick(

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::swarm::{Change, Plan, Server, Subject, Swarm, WAVE};
+use crate::swarm::{Plan, Server, Subject, Swarm, WAVE};
 use swimlet_peer_host::{Cluster, News, Order, Teller};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -46,11 +46,12 @@ pub(super) async fn run(
         for held in swarm.held() {
             teller.held(held.by, held.about, held.down);
         }
-        for mark in swarm.changes().into_iter().filter(Change::is_mark) {
+        for mark in swarm.changes().into_iter().filter(|it| it.is_mark) {
             let (ms, about) = (teller.ms(), mark.node);
             teller.tell(match mark.subject {
                 Subject::Replica => News::ReplicaMarked { ms, about },
                 Subject::Node => News::Written { ms, about },
+                Subject::Daemon | Subject::Endpoint => continue,
             });
         }
     }

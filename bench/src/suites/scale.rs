@@ -1,8 +1,9 @@
-//! Measures swimlet as shipped, with node Leases off or slow: agents that enrol and run the proof check, three
-//! aggregator processes with default settings on a real API server, and a replica on each node.
+//! Measures swimlet as shipped, in each stage of node Leases: agents that enrol and run the proof check, three
+//! aggregator processes with default settings on a real API server, and replicas on each node.
 
 mod aggregators;
 mod crashes;
+mod endpoints;
 mod faults;
 mod health;
 mod monitor;
@@ -13,6 +14,7 @@ mod results;
 mod run;
 mod server;
 mod slow_clock;
+mod speed;
 mod supervisor;
 mod worker;
 
@@ -45,7 +47,6 @@ const HEALTHY_WITHIN: Duration = Duration::from_mins(3);
 const SETTLED: Duration = Duration::from_secs(30);
 /// Longer than a proof of life lasts, plus the grace period after which its lack marks a node.
 const FALSE_MARK_WINDOW: Duration = Duration::from_secs(90);
-const DEFAULT_LEASE: Duration = Duration::from_secs(40);
 /// Six renewals of each default Lease.
 const LEASES_MEASURED: Duration = Duration::from_mins(1);
 /// Some limits hold only up to this many nodes, and are targets beyond.
@@ -87,10 +88,11 @@ async fn measure(
 ) -> Result<()> {
     let (nodes, leases) = (options.nodes(), job.batch.leases);
     let volumes = Volumes::create()?;
-    let (kubelets, serving) = Kubelets::new(cluster, nodes, &volumes, leases.duration()).await?;
+    let (kubelets, serving) =
+        Kubelets::new(cluster, nodes, options.shape(), &volumes, leases.duration()).await?;
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(serving);
-    server::raise_grace_period(&kubelets.admin, leases).await?;
+    server::show_grace_period(&kubelets.admin, leases).await?;
     let swarm = Swarm::start(Plan {
         nodes,
         beside: tokio::runtime::Handle::current(),
@@ -152,6 +154,7 @@ impl Scale<'_> {
             Step::UdpLoss => self.lose_udp().boxed_local().await,
             Step::Zone => self.lose_zone().boxed_local().await,
             Step::Restart => self.restart_agents().boxed_local().await,
+            Step::Endpoints => self.time_endpoints().boxed_local().await,
             Step::Leases => Ok(()),
         }
     }
@@ -204,16 +207,16 @@ impl Scale<'_> {
                 resident_of_all_mb(),
             ),
         ];
-        for (what, kind) in [
-            ("a Node", "nodes"),
-            ("a replica", "namespaces/default/pods"),
-            ("an agent pod", "namespaces/swimlet-system/pods"),
+        let node = node_name(0);
+        for (what, path) in [
+            ("a Node", format!("nodes/{node}")),
+            ("a replica", format!("namespaces/default/pods/{node}-0")),
+            (
+                "an agent pod",
+                format!("namespaces/swimlet-system/pods/{node}"),
+            ),
         ] {
-            let object = self
-                .kubelets
-                .admin
-                .get(&format!("/api/v1/{kind}/{}", node_name(0)))
-                .await?;
+            let object = self.kubelets.admin.get(&format!("/api/v1/{path}")).await?;
             figures.push(Figure::new(
                 format!("{what} as JSON"),
                 Unit::Kilobytes,
@@ -268,7 +271,7 @@ impl Scale<'_> {
         let recovered = self.recover(Duration::ZERO).await?;
         let what = match self.job.batch.leases {
             Leases::Off => "idle with Leases off",
-            Leases::Slow => "idle",
+            Leases::Slow | Leases::Default => "idle",
         };
         self.end(what, watch, figures, recovered)
     }
@@ -314,7 +317,7 @@ impl Scale<'_> {
         };
         let (watch, load) = tokio::select! {
             measured = measuring => measured,
-            () = self.kubelets.renew_leases(DEFAULT_LEASE) => bail!("the Lease renewals stopped"),
+            () = self.kubelets.renew_leases(Leases::Default.duration()) => bail!("the Lease renewals stopped"),
             () = server::follow(leases) => bail!("the Lease watch stopped"),
         };
         let load = load?;
@@ -402,7 +405,7 @@ impl Scale<'_> {
         Ok(())
     }
 
-    /// Records a phase, and prints it at once, because a large run takes long.
+    /// Records a phase, with the aggregators' resource use.
     fn record(&mut self, what: &str, watch: Watch, mut figures: Vec<Figure>) {
         let peak = Figure::new(
             "peak memory of an aggregator",
@@ -423,14 +426,21 @@ impl Scale<'_> {
             peak.must(self.resources.memory_mb),
             failed_requests(self.kubelets),
         ]);
-        let mut name = match self.job.batch.leases {
-            Leases::Off => format!("{} nodes: {what}", self.nodes),
-            Leases::Slow => format!("{} nodes with slow Leases: {what}", self.nodes),
-        };
+        let mut what = what.to_owned();
         if let Some(millicores) = self.step.and(self.options.aggregator_millicores) {
-            name = format!("{name}, with aggregators limited to {millicores}m");
+            what = format!("{what}, with aggregators limited to {millicores}m");
             figures.extend(aggregators::take_throttling(&mut self.aggregators));
         }
+        self.publish(&what, watch, figures);
+    }
+
+    /// Stores a phase, and prints it at once, because a large run takes long.
+    fn publish(&mut self, what: &str, watch: Watch, figures: Vec<Figure>) {
+        let name = match self.job.batch.leases {
+            Leases::Off => format!("{} nodes: {what}", self.nodes),
+            Leases::Slow => format!("{} nodes with slow Leases: {what}", self.nodes),
+            Leases::Default => format!("{} nodes with default Leases: {what}", self.nodes),
+        };
         self.run.end_phase(name, watch, figures);
         self.run.progress.end();
         log(&table::of(&Findings {

@@ -6,20 +6,14 @@
     reason = "these tasks belong to a benchmark, and end with it"
 )]
 
-use std::fmt::Debug;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Context;
-use futures::TryStreamExt;
-use k8s_openapi::api::core::v1::{Node, Pod};
-use kube::api::Api;
 use kube::config::{KubeConfigOptions, Kubeconfig};
-use kube::runtime::{WatchStreamExt, watcher};
-use kube::{Client, Config, Resource, ResourceExt};
-use serde::de::DeserializeOwned;
+use kube::{Client, Config};
 use swimlet_fake_api::{FakeApi, HollowKubelet, KubeletSpec, Options};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
@@ -28,8 +22,9 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::{Kubelets, index_of, node_name};
-use crate::machine::now;
+use super::changes::{Change, watch_all};
+use super::kubelets::Return;
+use super::{Kubelets, node_name};
 use swimlet_demo::{AgentPods, NAMESPACE, create_replicas};
 use swimlet_member::Seed;
 
@@ -37,42 +32,15 @@ use swimlet_member::Seed;
 const KUBELET_PERIOD: Duration = Duration::from_secs(100);
 /// Four renewal periods, as in Kubernetes.
 const LEASE_DURATION_S: i32 = 400;
-/// The buffer size for Node changes, per node: enough for a crash and a recovery, with a margin.
-const CHANGES_EACH: usize = 8;
+/// The fake API server's history of changes, per node: enough for a crash and a recovery, with a margin.
+const HISTORY_EACH: usize = 8;
+/// The most changes of a node that wait to be read: those of 110 pods and their endpoints, in both directions.
+const CHANGES_EACH: usize = 512;
 /// The number of kubelets that share one healthz port. One port each would take a third of the open files, and a
 /// single port for all would exhaust its clients' ephemeral ports.
 const HEALTHZ_SHARED_BY: usize = 50;
 const WELL: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nConnection: close\r\n\r\nok";
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-
-/// What has a Ready condition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Subject {
-    Node,
-    /// The replica that each node runs.
-    Replica,
-}
-
-/// The Ready condition of a Node or of its replica changed its status.
-#[derive(Clone, Debug)]
-pub(crate) struct Change {
-    /// The node's index.
-    pub(crate) node: usize,
-    pub(crate) subject: Subject,
-    /// `True`, `False` or `Unknown`.
-    pub(crate) status: String,
-    /// When the watch delivered the change.
-    pub(crate) at: Instant,
-}
-
-impl Change {
-    pub(crate) fn is_mark(&self) -> bool {
-        match self.subject {
-            Subject::Node => self.status == "Unknown",
-            Subject::Replica => self.status == "False",
-        }
-    }
-}
 
 /// The API server and its kubelets.
 pub(crate) enum Server {
@@ -127,7 +95,7 @@ impl Server {
             Self::Fake => {
                 let options = Options {
                     namespaces: vec![NAMESPACE.to_owned()],
-                    history_per_resource: 4_096.max(nodes * CHANGES_EACH),
+                    history_per_resource: 4_096.max(nodes * HISTORY_EACH),
                     ..Options::default()
                 };
                 let fake_api = FakeApi::start(options).await?;
@@ -154,18 +122,15 @@ impl ApiSide {
         nodes: usize,
         server: Server,
     ) -> anyhow::Result<Self> {
-        let (sender, changes) = mpsc::channel(1_024 + nodes * CHANGES_EACH);
+        let (sender, changes) = mpsc::channel(nodes * CHANGES_EACH);
         let (backend, seed, client) = beside.spawn(server.connect(nodes)).await??;
         let mut tasks = JoinSet::new();
         let kubelets = match &backend {
             Backend::Fake(_) => None,
             Backend::Real(kubelets) => Some(kubelets.clone()),
         };
-        let (pods, observers) = (Api::namespaced(client.clone(), "default"), kubelets.clone());
-        let read = move |pod| read_replica(pod, observers.as_deref());
-        tasks.spawn_on(watch(pods, Subject::Replica, read, sender.clone()), &beside);
-        let read = move |node| read_node(node, kubelets.as_deref());
-        let watching = watch(Api::all(client.clone()), Subject::Node, read, sender);
+        let watcher = client.clone();
+        let watching = async move { watch_all(watcher, kubelets.as_deref(), sender).await };
         tasks.spawn_on(watching, &beside);
         let pods = AgentPods::new(client.clone());
         tasks.spawn_on(pods.clone().echo_requests(), &beside);
@@ -288,13 +253,13 @@ impl Kubelet {
         stopping.await?.context("cannot stop a simulated kubelet")
     }
 
-    /// Restarts the kubelet, which then reports to the API server again.
-    pub(super) async fn boot(&self) -> anyhow::Result<()> {
+    /// Runs the kubelet again, which then reports to the API server.
+    pub(super) async fn run_again(&self, how: Return) -> anyhow::Result<()> {
         let (kind, index, pods) = (self.kind.clone(), self.index, self.pods.clone());
         let resuming = self.beside.spawn(async move {
             match kind {
                 Kind::Hollow(hollow) => hollow.resume().await?,
-                Kind::Shipped(kubelets) => kubelets.boot(index).await?,
+                Kind::Shipped(kubelets) => kubelets.run_again(index, how).await?,
             }
             pods.power_on(&node_name(index)).await
         });
@@ -330,66 +295,4 @@ async fn serve_healthz(listener: TcpListener) {
 async fn admin(kubeconfig: &Path) -> anyhow::Result<Config> {
     let file = Kubeconfig::read_from(kubeconfig)?;
     Ok(Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?)
-}
-
-/// Sends each change of a Ready status to `changes`, until the receiver is dropped. `read` returns an object's node
-/// and that status.
-async fn watch<K: Resource + Clone + Debug + DeserializeOwned + Send + 'static>(
-    api: Api<K>,
-    subject: Subject,
-    read: impl Fn(K) -> Option<(usize, String)>,
-    changes: mpsc::Sender<Change>,
-) {
-    let objects = watcher(api, watcher::Config::default());
-    let mut objects = std::pin::pin!(objects.default_backoff().applied_objects());
-    let mut known = std::collections::HashMap::new();
-    loop {
-        let object = match objects.try_next().await {
-            Ok(Some(object)) => object,
-            Ok(None) => return,
-            Err(error) => {
-                tracing::debug!(%error, ?subject, "the benchmark's watch restarts");
-                continue;
-            }
-        };
-        let Some((node, status)) = read(object) else {
-            continue;
-        };
-        let before = known.insert(node, status.clone());
-        if before.is_none_or(|before| before == status) {
-            continue;
-        }
-        let change = Change {
-            node,
-            subject,
-            status,
-            at: now(),
-        };
-        if changes.send(change).await.is_err() {
-            return;
-        }
-    }
-}
-
-fn read_node(node: Node, kubelets: Option<&Kubelets>) -> Option<(usize, String)> {
-    let (index, status) = (index_of(&node.name_any())?, node.status?);
-    let is_asked = status
-        .node_info
-        .is_some_and(|info| !info.kube_proxy_version.is_empty());
-    let mut conditions = status.conditions?.into_iter();
-    let ready = conditions.find(|condition| condition.type_ == "Ready")?;
-    if let Some(kubelets) = kubelets {
-        kubelets.observe(index, ready.status != "True", is_asked);
-    }
-    Some((index, ready.status))
-}
-
-fn read_replica(pod: Pod, kubelets: Option<&Kubelets>) -> Option<(usize, String)> {
-    let index = index_of(&pod.spec?.node_name?)?;
-    let mut conditions = pod.status?.conditions?.into_iter();
-    let ready = conditions.find(|condition| condition.type_ == "Ready")?;
-    if let Some(kubelets) = kubelets {
-        kubelets.observe_replica(index, ready.status != "True");
-    }
-    Some((index, ready.status))
 }

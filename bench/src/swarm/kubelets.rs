@@ -1,4 +1,4 @@
-//! Simulated kubelets for a real API server with swimlet's manifests, and node Leases slow or off.
+//! Simulated kubelets for a real API server with swimlet's manifests.
 //!
 //! Unlike the fake API server's kubelets, they poll nothing, mount tokens and answer proof checks. They share their
 //! connections, so they send reviews as one node, and write as the admin.
@@ -6,7 +6,9 @@
 mod objects;
 mod port;
 mod volumes;
+mod workloads;
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
@@ -21,9 +23,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, Time};
 use kube::Client;
 use serde_json::{Value, json};
 use swimlet_agent::{Enroller, EnrolmentFiles, Spec};
-use swimlet_demo::create_service;
 use swimlet_member::Lifetimes;
-use swimlet_protocol::Zone;
+use swimlet_protocol::{Zone, lock};
 use swimlet_rig::{ControlPlane, User};
 use tokio::net::TcpListener;
 use tokio::sync::{Mutex, Semaphore};
@@ -32,12 +33,11 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::{node_name, zone_of};
 use port::Port;
 pub(crate) use volumes::Volumes;
+pub(crate) use workloads::Shape;
+use workloads::Workloads;
 
 const PODS: &str = "/api/v1/namespaces/swimlet-system/pods";
-const REPLICAS: &str = "/api/v1/namespaces/default/pods";
-const REPLICA_SETS: &str = "/apis/apps/v1/namespaces/default/replicasets";
-/// A ReplicaSet runs on at least this many consecutive nodes. So it outlives a zone, and ten nodes that crash.
-const REPLICAS_EACH: usize = 12;
+pub(crate) const USER_PODS: &str = "/api/v1/namespaces/default/pods";
 const TOKENS: &str = "/api/v1/namespaces/swimlet-system/serviceaccounts/swimlet-agent/token";
 const AGENTS: &str = "/apis/apps/v1/namespaces/swimlet-system/daemonsets/swimlet-agent";
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
@@ -46,6 +46,8 @@ const TOKEN_LIFETIME: Duration = Duration::from_hours(24);
 /// The defaults of `nodeStatusUpdateFrequency` and `nodeStatusReportFrequency`.
 const STATUS_CHECK: Duration = Duration::from_secs(10);
 const STATUS_REPORT: Duration = Duration::from_mins(5);
+/// The longest that a real kubelet took to restore its pods after a pause (docs/benchmarks.md).
+const PODS_SEEN_AFTER_PAUSE: Duration = Duration::from_secs(22);
 /// Concurrent requests of one client. Each needs a connection, and so an open file.
 const REQUESTS_MAX: usize = 32;
 const ENROLMENT_TIMEOUT: Duration = Duration::from_mins(5);
@@ -62,8 +64,7 @@ pub(crate) struct Kubelets {
     pub(crate) admin: Rest,
     reviewer: Rest,
     daemon_set: Value,
-    /// Each node runs one pod of one of them.
-    replica_sets: Vec<Value>,
+    workloads: Workloads,
     /// Has the mesh's CA bundle, and a folder with the volumes of each agent pod.
     folder: PathBuf,
     /// The port on which all kubelets serve.
@@ -73,6 +74,7 @@ pub(crate) struct Kubelets {
     renewals: AtomicUsize,
     /// While nodes join, the kubelets repeat no review and skip status reports, which leaves that CPU to the joins.
     is_starting: AtomicBool,
+    has_agent_pods: AtomicBool,
     /// By node index; empty until the node joins.
     nodes: Vec<OnceLock<Kubelet>>,
 }
@@ -83,9 +85,18 @@ struct Kubelet {
     /// The Lease as last stored.
     lease: Mutex<Value>,
     is_marked: AtomicBool,
-    is_replica_marked: AtomicBool,
+    marked_pods: std::sync::Mutex<BTreeSet<String>>,
+    /// The kubelet reverts no pod's mark before this time.
+    sees_pods_from: std::sync::Mutex<Instant>,
     /// Whether the Node carries a heartbeat request.
     is_asked: AtomicBool,
+}
+
+/// How a stopped kubelet runs again.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Return {
+    Boot,
+    Resume,
 }
 
 /// What a kubelet does periodically.
@@ -97,7 +108,7 @@ enum Duty {
 }
 
 impl Rest {
-    async fn new(cluster: &ControlPlane, user: &User) -> Result<Self> {
+    pub(crate) async fn new(cluster: &ControlPlane, user: &User) -> Result<Self> {
         Ok(Self {
             client: cluster.client(user).await?,
             permits: Semaphore::new(REQUESTS_MAX),
@@ -116,7 +127,7 @@ impl Rest {
             .parse()?)
     }
 
-    async fn patch_status(&self, path: &str, status: Value) -> Result<()> {
+    pub(crate) async fn patch_status(&self, path: &str, status: Value) -> Result<()> {
         let patch = json!({ "status": status }).to_string();
         self.send(Method::PATCH, &format!("{path}/status"), patch)
             .await
@@ -155,6 +166,7 @@ impl Kubelets {
     pub(crate) async fn new(
         cluster: &ControlPlane,
         nodes: usize,
+        shape: Shape,
         volumes: &Volumes,
         lease_duration: Duration,
     ) -> Result<(Arc<Self>, BoxFuture<'static, ()>)> {
@@ -162,7 +174,7 @@ impl Kubelets {
         let listener = port::listen_for_all()?;
         let kubelets = Arc::new(Self {
             daemon_set: admin.get(AGENTS).await?.parse()?,
-            replica_sets: create_replica_sets(&admin, nodes).await?,
+            workloads: Workloads::create(&admin, shape, nodes).await?,
             admin,
             reviewer: Rest::new(cluster, &User::node(&node_name(0))).await?,
             folder: volumes.folder.clone(),
@@ -170,6 +182,7 @@ impl Kubelets {
             lease_duration,
             renewals: AtomicUsize::new(0),
             is_starting: AtomicBool::new(true),
+            has_agent_pods: AtomicBool::new(true),
             nodes: (0..nodes).map(|_| OnceLock::new()).collect(),
         });
         Ok((kubelets.clone(), kubelets.run(listener).boxed()))
@@ -209,12 +222,12 @@ impl Kubelets {
         self.renewals.load(Relaxed)
     }
 
-    /// Returns the number of nodes whose Node or replica is not Ready.
+    /// Returns the number of nodes whose Node or any pod is not Ready.
     pub(crate) fn marked(&self) -> usize {
         let kubelets = self.nodes.iter().filter_map(OnceLock::get);
         kubelets
             .filter(|kubelet| {
-                kubelet.is_marked.load(Relaxed) || kubelet.is_replica_marked.load(Relaxed)
+                kubelet.is_marked.load(Relaxed) || !lock(&kubelet.marked_pods).is_empty()
             })
             .count()
     }
@@ -228,13 +241,15 @@ impl Kubelets {
     }
 
     /// Takes the place of a kubelet's watch of its pods.
-    pub(super) fn observe_replica(&self, index: usize, is_marked: bool) {
-        if let Ok(kubelet) = self.get(index) {
-            kubelet.is_replica_marked.store(is_marked, Relaxed);
-        }
+    pub(super) fn observe_pod(&self, index: usize, name: &str, is_marked: bool) {
+        match self.get(index).map(|kubelet| lock(&kubelet.marked_pods)) {
+            Ok(mut marked) if is_marked => marked.insert(name.to_owned()),
+            Ok(mut marked) => marked.remove(name),
+            Err(_) => false,
+        };
     }
 
-    /// Creates a Node with its Lease, its replica and its agent pod, and mounts that pod's tokens.
+    /// Creates a Node with its Lease, its users' pods and its agent pod, and mounts that pod's tokens.
     pub(super) async fn register(&self, index: usize, address: SocketAddr) -> Result<()> {
         let (name, admin) = (node_name(index), &self.admin);
         let kubelet = Kubelet {
@@ -242,7 +257,8 @@ impl Kubelets {
             name: name.clone(),
             lease: Mutex::default(),
             is_marked: AtomicBool::new(false),
-            is_replica_marked: AtomicBool::new(false),
+            marked_pods: std::sync::Mutex::default(),
+            sees_pods_from: Instant::now().into(),
             is_asked: AtomicBool::new(false),
         };
         // The aggregators check the port as soon as they see the Node.
@@ -256,11 +272,15 @@ impl Kubelets {
         *lease = admin
             .create(LEASES, objects::lease(&node, self.lease_duration))
             .await?;
-        let set = &self.replica_sets[replica_set_of(index, self.nodes.len())];
-        admin.create(REPLICAS, objects::pod(set, &name)).await?;
-        self.report_running(REPLICAS, index).await?;
+        for pod in Vec::from_iter(self.workloads.pods_on(index)) {
+            let object = objects::pod(pod.owner, &pod.name, &name);
+            admin.create(USER_PODS, object).await?;
+            let (path, host) = (format!("{USER_PODS}/{}", pod.name), address.ip());
+            let status = objects::pod_status(host, pod.address);
+            admin.patch_status(&path, status).await?;
+        }
         let pod = admin
-            .create(PODS, objects::pod(&self.daemon_set, &name))
+            .create(PODS, objects::pod(&self.daemon_set, &name, &name))
             .await?;
         let volumes = self.folder.join(name);
         std::fs::create_dir(&volumes)?;
@@ -296,17 +316,23 @@ impl Kubelets {
         Ok(agent)
     }
 
-    /// Reports the agent pod as running and Ready.
-    pub(super) async fn report_pod(&self, index: usize) -> Result<()> {
-        self.report_running(PODS, index).await
+    /// Deletes the agent pods, which Kubernetes alone would not have to mark.
+    pub(crate) async fn delete_agent_pods(&self) -> Result<()> {
+        self.has_agent_pods.store(false, Relaxed);
+        let options = json!({"gracePeriodSeconds": 0}).to_string();
+        let deleted = self.admin.send(Method::DELETE, PODS, options).await;
+        deleted.map(drop)
     }
 
-    /// Reports the node's pod among `pods` as running and Ready.
-    async fn report_running(&self, pods: &str, index: usize) -> Result<()> {
+    /// Reports the agent pod as running and Ready.
+    pub(super) async fn report_pod(&self, index: usize) -> Result<()> {
+        if !self.has_agent_pods.load(Relaxed) {
+            return Ok(());
+        }
         let Kubelet { name, port, .. } = self.get(index)?;
-        let status = objects::pod_status(port.address.ip());
+        let status = objects::pod_status(port.address.ip(), port.address.ip());
         self.admin
-            .patch_status(&format!("{pods}/{name}"), status)
+            .patch_status(&format!("{PODS}/{name}"), status)
             .await
     }
 
@@ -314,8 +340,12 @@ impl Kubelets {
         self.get(index)?.port.silence().await
     }
 
-    pub(super) async fn boot(&self, index: usize) -> Result<()> {
-        self.get(index)?.port.reopen().await;
+    pub(super) async fn run_again(&self, index: usize, how: Return) -> Result<()> {
+        let kubelet = self.get(index)?;
+        if how == Return::Resume {
+            *lock(&kubelet.sees_pods_from) = Instant::now() + PODS_SEEN_AFTER_PAUSE;
+        }
+        kubelet.port.reopen().await;
         self.perform(index, Duty::RenewLease(self.lease_duration))
             .await?;
         self.perform(index, Duty::CheckStatus).await
@@ -379,30 +409,13 @@ impl Kubelets {
             }
         }
         let is_running = matches!(duty, Duty::CheckStatus) && !kubelet.port.is_silent();
-        if is_running && kubelet.is_replica_marked.load(Relaxed) {
-            self.report_running(REPLICAS, index).await?;
+        if is_running && *lock(&kubelet.sees_pods_from) <= Instant::now() {
+            let marked = lock(&kubelet.marked_pods).clone();
+            for pod in marked {
+                let path = format!("{USER_PODS}/{pod}");
+                self.admin.patch_status(&path, objects::pod_ready()).await?;
+            }
         }
         Ok(())
     }
-}
-
-fn replica_set_of(index: usize, nodes: usize) -> usize {
-    index * (nodes / REPLICAS_EACH).max(1) / nodes
-}
-
-/// Each gets a Service, without which its pods would wait for their Nodes.
-async fn create_replica_sets(admin: &Rest, nodes: usize) -> Result<Vec<Value>> {
-    let (indexes, set_of) = (Vec::from_iter(0..nodes), |it: &usize| {
-        replica_set_of(*it, nodes)
-    });
-    let mut sets = Vec::new();
-    for hosts in indexes.chunk_by(|one, next| set_of(one) == set_of(next)) {
-        let name = format!("web-{}", sets.len());
-        let set = objects::replica_set(&name, hosts.len());
-        let selector = &set["spec"]["selector"]["matchLabels"];
-        let hosts = Vec::from_iter(hosts.iter().copied().map(node_name));
-        create_service(admin.client.clone(), &name, selector, &hosts).await?;
-        sets.push(admin.create(REPLICA_SETS, set).await?);
-    }
-    Ok(sets)
 }

@@ -5,9 +5,11 @@
 
 mod apart;
 mod api;
+mod changes;
 mod judges;
 mod kubelets;
 mod node;
+mod pauses;
 mod restarts;
 mod waves;
 
@@ -35,9 +37,10 @@ use swimlet_demo::{AGGREGATORS, Loopback, Place};
 use swimlet_member::{Activity, Notification, Shared, Subscriber, Tasks};
 use swimlet_process::{descriptor_limit, raise_descriptor_limit};
 
-pub(crate) use api::{Change, Server, Subject};
+pub(crate) use api::Server;
+pub(crate) use changes::{Change, Subject};
 pub(crate) use judges::Judges;
-pub(crate) use kubelets::{Kubelets, Rest, Volumes};
+pub(crate) use kubelets::{Kubelets, Rest, Shape, USER_PODS, Volumes};
 
 /// The number of nodes that a machine can start at once in real time.
 pub(crate) const WAVE: usize = 32;
@@ -89,7 +92,7 @@ pub(crate) struct Swarm {
 struct Builder {
     hosts: Loopback,
     shared: Shared,
-    /// The threads among which the agents are distributed.
+    /// The threads among which the agents are distributed. Each runs agents of only one zone.
     lanes: Vec<Apart>,
 }
 
@@ -185,7 +188,8 @@ impl Swarm {
             .collect::<anyhow::Result<Vec<_>>>()?;
         let numbers = keys.iter().enumerate().map(|(index, key)| (*key, index));
         let numbers = numbers.collect();
-        let lanes = (0..processors() * threads_per_core).map(|_| Apart::as_agent(MEMBERS));
+        let lanes = (processors() * threads_per_core).next_multiple_of(ZONES.len());
+        let lanes = (0..lanes).map(|_| Apart::as_agent(MEMBERS));
         let builder = Builder {
             lanes: lanes.collect::<std::io::Result<_>>()?,
             hosts,

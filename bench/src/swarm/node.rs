@@ -12,6 +12,7 @@ use swimlet_transport::Transport;
 use tokio::time::{sleep, timeout};
 
 use super::api::{ApiSide, Kind, Kubelet};
+use super::kubelets::Return;
 use super::{Builder, host_of, node_name, place, zone_of};
 use swimlet_agent as agent;
 use swimlet_member::{Handle, Seed, Tasks, leave_mesh};
@@ -139,7 +140,16 @@ impl Node {
     pub(super) async fn crash(&mut self) -> anyhow::Result<()> {
         self.fall_silent();
         self.crash_agent().await;
+        self.stop_kubelet().await
+    }
+
+    pub(super) async fn stop_kubelet(&mut self) -> anyhow::Result<()> {
+        self.kubelet.stop_echoing();
         self.kubelet.crash().await
+    }
+
+    pub(super) async fn resume_kubelet(&mut self) -> anyhow::Result<()> {
+        self.kubelet.run_again(Return::Resume).await
     }
 
     /// Ends the agent without notice to its peers, and closes its port.
@@ -159,7 +169,7 @@ impl Node {
 
     /// Boots after a crash.
     pub(super) async fn power_on(&mut self) -> anyhow::Result<()> {
-        self.kubelet.boot().await?;
+        self.kubelet.run_again(Return::Boot).await?;
         self.stop_agent().await;
         self.launch_agent().await
     }

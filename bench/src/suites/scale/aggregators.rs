@@ -91,6 +91,8 @@ impl Aggregator {
             let mut command = job.clock.command(&job.binary);
             command.args(flags.split(' ')).arg("--state-dir").arg(state);
             command.arg("--kubeconfig").arg(&kubeconfig);
+            // As in the image.
+            command.env("MIMALLOC_ALLOW_THP", "0");
             if let Some(millicores) = millicores {
                 // The limit begins later. A container that starts under it gets this many threads.
                 let threads = (millicores / 1_000).max(1);
@@ -118,6 +120,15 @@ impl Aggregator {
     pub(super) fn freeze(&mut self) -> Result<()> {
         self.is_frozen = true;
         self.process.freeze()
+    }
+
+    /// Ends a freeze, if the process still exists.
+    pub(super) fn thaw(&mut self) -> Result<()> {
+        self.is_frozen = false;
+        if self.process.is_running() {
+            self.process.thaw()?;
+        }
+        Ok(())
     }
 
     pub(super) fn kill(&mut self) -> Result<()> {

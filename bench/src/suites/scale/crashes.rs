@@ -37,7 +37,7 @@ impl Scale<'_> {
                 _ => vec![self.leader().await?],
             };
             let marked = self.cut_power(&what, &victims).await?;
-            self.restore_power(&victims, &marked, Duration::ZERO)
+            self.restore_power_after(&victims, &marked, Duration::ZERO)
                 .await?;
             let recovered = self.recover(SETTLED).await?;
             times.nodes.extend(marked.nodes);
@@ -78,7 +78,8 @@ impl Scale<'_> {
         ]);
         let first_boot = now();
         let returning = async {
-            self.restore_power(&victims, &times, STARTS_SPREAD).await?;
+            self.restore_power_after(&victims, &times, STARTS_SPREAD)
+                .await?;
             figures.push(Figure::new(
                 "from the first boot to the last",
                 Unit::Seconds,
@@ -103,11 +104,10 @@ impl Scale<'_> {
         self.run.crash(what, victims).await
     }
 
-    /// Boots these nodes over the time `spread`. `times` are those of their marks.
-    async fn restore_power(
+    /// Boots these nodes over the time `spread`.
+    pub(super) async fn restore_power(
         &mut self,
         victims: &[usize],
-        times: &Marks,
         spread: Duration,
     ) -> Result<()> {
         self.announce("the nodes boot");
@@ -116,12 +116,19 @@ impl Scale<'_> {
         }
         let outcome = self.run.swarm.power_on(victims, spread).await;
         self.run.note_booted(victims);
-        if times
-            .nodes
-            .iter()
-            .chain(&times.replicas)
-            .all(|time| time.is_finite())
-        {
+        outcome
+    }
+
+    /// Like [`Self::restore_power`], after the marks with these `times`.
+    async fn restore_power_after(
+        &mut self,
+        victims: &[usize],
+        times: &Marks,
+        spread: Duration,
+    ) -> Result<()> {
+        let outcome = self.restore_power(victims, spread).await;
+        let mut times = times.nodes.iter().chain(&times.replicas);
+        if times.all(|time| time.is_finite()) {
             // No mark was still under way, so any further one is false.
             self.run.back.clear();
         }
@@ -134,8 +141,9 @@ impl Scale<'_> {
         workers.take(count).collect()
     }
 
-    /// The standby aggregators' zones take turns, because flap damping delays a node's third mark.
-    fn next_zone(&mut self, leader: usize) -> Result<Vec<usize>> {
+    /// The standby aggregators' zones take turns, because flap damping delays a node's third mark. The first node hosts
+    /// that aggregator.
+    pub(super) fn next_zone(&mut self, leader: usize) -> Result<Vec<usize>> {
         let zone = (0..HOSTS)
             .filter(|zone| *zone != leader)
             .min_by_key(|zone| self.zone_failures[*zone])

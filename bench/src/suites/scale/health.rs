@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use super::aggregators::{Aggregator, View};
 use super::monitor::RATE_WINDOW;
-use super::{Scale, log};
+use super::{Leases, Scale, log};
 use crate::machine::now;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -121,8 +121,13 @@ impl Scale<'_> {
             .iter()
             .filter(|view| view.paths * 10 >= nodes * 9)
             .count();
+        // Default Leases need no proof check.
+        let proven = |view: &View| match self.job.batch.leases {
+            Leases::Default => nodes,
+            Leases::Slow | Leases::Off => view.proven,
+        };
         ready == running
-            && views.iter().any(|view| view.leads && view.alive.min(view.proven).min(view.askable) == nodes)
+            && views.iter().any(|view| view.leads && view.alive.min(proven(view)).min(view.askable) == nodes)
             && views.iter().map(|view| view.links).sum::<usize>() >= nodes
             && self.kubelets.marked() == 0
             // This comes last, because it wakes every agent.

@@ -6,6 +6,11 @@ use std::time::Duration;
 use clap::{Args, ValueEnum, value_parser};
 use serde::{Deserialize, Serialize};
 
+use crate::swarm::Shape;
+
+/// The nodes, Services and replicas on each node for which the phase `endpoints` has limits.
+const DEFAULT_SHAPE: (u16, u16, u8) = (600, 20, 10);
+
 /// The options of the `scale` suite.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Options {
@@ -13,13 +18,19 @@ pub(crate) struct Options {
     /// Needs root, iproute2 and nftables.
     #[arg(long)]
     pub(super) all: bool,
-    /// The number of nodes; 1,000, 5,000 with --all, or 30 in a quick run.
+    /// The number of nodes; 1,000, 5,000 with --all, 600 in the phase `endpoints`, or 30 in a quick run.
     #[arg(long, value_parser = value_parser!(u16).range(20..))]
     nodes: Option<u16>,
+    /// The number of Services in the phase `endpoints`.
+    #[arg(long, default_value_t = DEFAULT_SHAPE.1, value_parser = value_parser!(u16).range(1..))]
+    pub(super) services: u16,
+    /// The replicas on each node in that phase.
+    #[arg(long, default_value_t = DEFAULT_SHAPE.2, value_parser = value_parser!(u8).range(1..=100))]
+    pub(super) replicas: u8,
     /// The duration of the idle phase, in seconds; 600, 120 with --all, or 35 in a quick run.
     #[arg(long, value_parser = value_parser!(u64).range(5..))]
     rest: Option<u64>,
-    /// The trials of each fault but `aggregators`; 1, but 3 for crashes of up to ten nodes without --all or --quick.
+    /// The trials of each fault but `aggregators` and `endpoints`; 1, but 3 for crashes of up to ten nodes without --all or --quick.
     #[arg(long, value_parser = value_parser!(u8).range(1..))]
     trials: Option<u8>,
     /// The phases after the start [default: those that need no root, or those of --all; but none that has passed
@@ -36,8 +47,8 @@ pub(crate) struct Options {
     /// The aggregators' binary, linked dynamically if the clocks are slowed [default: the one built into this program].
     #[arg(long, value_name = "FILE", env = "SWIMLET_E2E_PROGRAM")]
     pub(super) binary: Option<PathBuf>,
-    /// How many times slower all clocks but the API server's run [default: the least at which this machine can run
-    /// that many nodes]. Above 1, it needs a C compiler.
+    /// How many times slower all clocks but the API server's run [default: the least at which this machine, by its
+    /// measured speed, can run that many nodes]. Above 1, it needs a C compiler.
     #[arg(long, value_name = "FACTOR", value_parser = value_parser!(u8).range(1..=32))]
     pub(super) slowdown: Option<u8>,
     /// The upper limit for the default of --slowdown.
@@ -72,6 +83,9 @@ pub(super) enum Leases {
     Off,
     /// Leases of 200 s, and a grace period of 3 minutes.
     Slow,
+    /// Kubernetes' defaults, which only the phase `endpoints` has.
+    #[value(skip)]
+    Default,
 }
 
 /// The phases, in the order in which they run.
@@ -97,6 +111,9 @@ pub(super) enum Step {
     Restart,
     /// The mesh stops, and the kubelets renew default Leases.
     Leases,
+    /// Times the EndpointSlices of a zone that fails or pauses, with swimlet and with Kubernetes alone. It runs only
+    /// by itself, in real time, with default Leases and a controller manager.
+    Endpoints,
 }
 
 impl Leases {
@@ -104,6 +121,7 @@ impl Leases {
         match self {
             Self::Off => Duration::from_hours(24),
             Self::Slow => Duration::from_secs(200),
+            Self::Default => Duration::from_secs(40),
         }
     }
 
@@ -111,13 +129,48 @@ impl Leases {
         match self {
             Self::Off => "10m",
             Self::Slow => "3m",
+            Self::Default => "50s",
         }
     }
 }
 
 impl Options {
     pub(super) fn nodes(&self) -> usize {
-        self.nodes.unwrap_or(self.by_size(30, 1_000, 5_000)).into()
+        let default = if self.times_endpoints() {
+            self.by_size(30, DEFAULT_SHAPE.0, DEFAULT_SHAPE.0)
+        } else {
+            self.by_size(30, 1_000, 5_000)
+        };
+        self.nodes.unwrap_or(default).into()
+    }
+
+    pub(super) fn times_endpoints(&self) -> bool {
+        self.phases.contains(&Step::Endpoints)
+    }
+
+    pub(super) fn shape(&self) -> Shape {
+        if !self.times_endpoints() {
+            return Shape::OneReplica;
+        }
+        Shape::Services {
+            services: self.services.into(),
+            replicas: self.replicas.into(),
+        }
+    }
+
+    /// Names the cluster's size in a file's name.
+    pub(super) fn size(&self) -> String {
+        match (self.nodes(), self.shape()) {
+            (nodes, Shape::OneReplica) => nodes.to_string(),
+            (nodes, Shape::Services { services, replicas }) => {
+                format!("{nodes}x{replicas}-in-{services}")
+            }
+        }
+    }
+
+    pub(super) fn has_default_shape(&self) -> bool {
+        let (nodes, services, replicas) = DEFAULT_SHAPE;
+        (self.nodes(), self.services, self.replicas) == (nodes.into(), services, replicas)
     }
 
     pub(super) fn rest(&self) -> Duration {
@@ -130,7 +183,7 @@ impl Options {
 
     pub(super) fn trials(&self, step: Step) -> u8 {
         match step {
-            Step::Idle | Step::Aggregators | Step::Leases => 1,
+            Step::Idle | Step::Aggregators | Step::Leases | Step::Endpoints => 1,
             Step::One | Step::Ten | Step::Leader => self.trials.unwrap_or(self.by_size(1, 3, 1)),
             Step::Stall | Step::UdpLoss | Step::Zone | Step::Restart => self.trials.unwrap_or(1),
         }

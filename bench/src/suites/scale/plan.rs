@@ -13,6 +13,8 @@ const NODES_PER_CORE: f64 = 625.0;
 /// When all agents restart, each hears of every other, so the work grows with the square of their number. An estimate:
 /// two cores sufficed for 1,000 nodes, and eight did not for 5,000.
 const RESTARTS_ON_ONE_CORE: f64 = 1_250.0;
+/// A machine that is measured this much too slow still gets the same slowdown.
+const SPEED_NOISE: f64 = 0.9;
 /// What the whole test repeats with slow Leases.
 const WITH_SLOW_LEASES: [Step; 3] = [Step::Idle, Step::One, Step::Zone];
 
@@ -32,14 +34,23 @@ pub(super) struct Batch {
 }
 
 impl Part {
+    const ENDPOINTS: Self = Self {
+        leases: Leases::Default,
+        step: Step::Endpoints,
+    };
+
     /// Returns every possible part, in the order of a report.
     pub(super) fn all() -> impl Iterator<Item = Self> {
         let parts = Leases::value_variants().iter().flat_map(|&leases| {
             let steps = Step::value_variants().iter();
             steps.map(move |&step| Self { leases, step })
         });
-        // That phase replaces the stage by default Leases.
-        parts.filter(|part| part.step != Step::Leases || part.leases == Leases::Off)
+        let exists = |part: &Self| match part.step {
+            // That phase replaces the stage by default Leases.
+            Step::Leases => part.leases == Leases::Off,
+            step => step != Step::Endpoints,
+        };
+        parts.filter(exists).chain([Self::ENDPOINTS])
     }
 
     /// Returns whether `--all` includes it.
@@ -48,6 +59,9 @@ impl Part {
     }
 
     pub(super) fn is_selected(self, options: &Options) -> bool {
+        if options.times_endpoints() {
+            return self == Self::ENDPOINTS;
+        }
         let is_named = !options.phases.is_empty();
         let has_stage = match options.leases {
             Some(leases) => self.leases == leases,
@@ -69,13 +83,14 @@ impl fmt::Display for Part {
         let step = self.step.to_possible_value().ok_or(fmt::Error)?;
         f.write_str(step.get_name())?;
         match self.leases {
-            Leases::Off => Ok(()),
+            Leases::Off | Leases::Default => Ok(()),
             Leases::Slow => f.write_str("-with-slow-leases"),
         }
     }
 }
 
-/// Groups the parts into as few clusters as their stages and slowdowns allow.
+/// Groups the parts into as few clusters as their stages and slowdowns allow. `cores` is the machine's
+/// [measured speed](super::speed).
 pub(super) fn batches(
     parts: impl IntoIterator<Item = Part>,
     options: &Options,
@@ -98,19 +113,23 @@ pub(super) fn batches(
 }
 
 fn slowdown(step: Step, options: &Options, cores: f64) -> u8 {
+    if step == Step::Endpoints {
+        return 1;
+    }
     let nodes = options.nodes() as f64;
     let mut needed = nodes / NODES_PER_CORE;
     if step == Step::Restart {
         needed = needed.max((nodes / RESTARTS_ON_ONE_CORE).powi(2));
     }
-    let picked = ((needed / cores).ceil() as u8).min(options.max_slowdown);
+    let picked = ((needed / cores * SPEED_NOISE).ceil() as u8).min(options.max_slowdown);
     options.slowdown.unwrap_or(picked)
 }
 
 impl Batch {
     /// Estimates the real time of the cluster's start.
     pub(super) fn start_time(&self, options: &Options) -> Duration {
-        Duration::from_secs(45 + options.nodes() as u64 / 40) * u32::from(self.slowdown)
+        let replicas = options.nodes() * options.shape().replicas();
+        Duration::from_secs(45 + replicas as u64 / 40) * u32::from(self.slowdown)
     }
 
     /// Estimates the real time of the phases.
@@ -124,6 +143,7 @@ impl Batch {
                 Step::Restart => Duration::from_secs(120),
                 Step::Zone => Duration::from_secs(150),
                 Step::Aggregators => Duration::from_secs(180),
+                Step::Endpoints => Duration::from_secs(600 + options.nodes() as u64 / 2),
             };
             trial * u32::from(options.trials(step))
         };
@@ -150,6 +170,9 @@ mod tests {
         assert_eq!(plan("--all", 2.0), [(Off, 4, 9), (Off, 8, 1), (Slow, 4, 3)]);
         assert_eq!(plan("--all", 16.0), [(Off, 1, 10), (Slow, 1, 3)]);
         assert_eq!(plan("--nodes=1000", 2.0), [(Off, 1, 8)]);
+        assert_eq!(plan("--all --phases=zone", 1.3), [(Off, 6, 1)]);
+        let real_time = [(Leases::Default, 1, 1)];
+        assert_eq!(plan("--all --phases=endpoints", 0.5), real_time);
     }
 
     #[test]

@@ -21,7 +21,8 @@ const FAILED_BEFORE: &str = "An earlier run failed the phase";
 
 pub(super) struct Results {
     folder: PathBuf,
-    nodes: usize,
+    /// The start of each file's name, which tells clusters of different sizes apart.
+    size: String,
     /// This run's command, commit and machine, as they were at its start.
     header: Value,
 }
@@ -32,7 +33,7 @@ impl Results {
     pub(super) fn open(
         folder: Option<&Path>,
         default_parent: &Path,
-        nodes: usize,
+        size: String,
         quick: bool,
     ) -> Result<Self> {
         let command = cargo_command("swimlet-bench");
@@ -47,7 +48,7 @@ impl Results {
             .with_context(|| format!("cannot create {}", folder.display()))?;
         let results = Self {
             folder,
-            nodes,
+            size,
             header,
         };
         Part::all().try_for_each(|part| results.read(part).map(drop))?;
@@ -129,7 +130,7 @@ impl Results {
     }
 
     fn path(&self, part: Part) -> PathBuf {
-        self.folder.join(format!("{}-{part}.json", self.nodes))
+        self.folder.join(format!("{}-{part}.json", self.size))
     }
 }
 
@@ -163,7 +164,7 @@ mod tests {
     };
 
     fn open(folder: &TempDir, quick: bool) -> Result<Results> {
-        Results::open(None, folder.path(), 40, quick)
+        Results::open(None, folder.path(), "40".to_owned(), quick)
     }
 
     fn findings(names: &[&str], false_marks: usize) -> Findings {

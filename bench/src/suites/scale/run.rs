@@ -1,6 +1,7 @@
 //! Times the marks of crashed nodes, counts false marks, and records the phases.
 
 use std::collections::BTreeMap;
+use std::iter::repeat;
 use std::time::{Duration, Instant};
 
 use swimlet_checker::MARKED_WITHIN;
@@ -33,6 +34,68 @@ pub(super) struct Marks {
     pub(super) replicas: Vec<f64>,
 }
 
+/// When the failed Nodes, their pods and their endpoints were marked, and when they were ready again.
+pub(super) struct Changes {
+    began: Instant,
+    /// Each marked subject by its name.
+    marks: BTreeMap<Subject, BTreeMap<String, Mark>>,
+}
+
+struct Mark {
+    first_at: Instant,
+    /// Since when the subject has been ready again.
+    back_at: Option<Instant>,
+}
+
+impl Changes {
+    /// Creates an empty record of a failure that `began` then.
+    pub(super) const fn since(began: Instant) -> Self {
+        let marks = BTreeMap::new();
+        Self { began, marks }
+    }
+
+    fn record(&mut self, change: Change) {
+        let (marks, at) = (self.marks.entry(change.subject).or_default(), change.at);
+        if change.is_mark {
+            let (first_at, back_at) = (at, None);
+            let mark = marks.entry(change.name);
+            mark.or_insert(Mark { first_at, back_at }).back_at = None;
+        } else if let Some(mark) = marks.get_mut(&change.name) {
+            mark.back_at = Some(at);
+        }
+    }
+
+    fn of(&self, subject: Subject) -> impl Iterator<Item = &Mark> {
+        self.marks
+            .get(&subject)
+            .into_iter()
+            .flat_map(BTreeMap::values)
+    }
+
+    /// Returns how many have been marked.
+    pub(super) fn marked(&self, subject: Subject) -> usize {
+        self.marks.get(&subject).map_or(0, BTreeMap::len)
+    }
+
+    pub(super) fn are_back(&self, subject: Subject) -> bool {
+        self.of(subject).all(|mark| mark.back_at.is_some())
+    }
+
+    /// Returns the seconds until the mark of each of `all`, which are infinite if it never came.
+    pub(super) fn seconds(&self, subject: Subject, all: usize) -> Vec<f64> {
+        let times = self.of(subject).map(|mark| mark.first_at - self.began);
+        let times = times.map(|time| time.as_secs_f64());
+        times.chain(repeat(f64::INFINITY)).take(all).collect()
+    }
+
+    /// Returns the seconds from `since` until each marked one was ready again.
+    pub(super) fn seconds_until_back(&self, subject: Subject, since: Instant) -> Vec<f64> {
+        let seconds = |at: Instant| (at - since).as_secs_f64();
+        let times = self.of(subject).map(|mark| mark.back_at);
+        times.map(|at| at.map_or(f64::INFINITY, seconds)).collect()
+    }
+}
+
 impl<'a> Run<'a> {
     pub(super) fn new(
         swarm: Swarm,
@@ -49,40 +112,49 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Crashes these nodes at once, and waits until they and their replicas are marked.
+    /// Crashes these nodes at once, and waits until they and their one replica each are marked.
     pub(super) async fn crash(&mut self, what: &str, victims: &[usize]) -> anyhow::Result<Marks> {
         self.progress.begin(what, victims.len() as u64);
+        let mut changes = Changes::since(self.note_failed(victims));
+        self.swarm.crash(victims).await?;
+        let are_marked = |it: &Changes| {
+            it.marked(Subject::Node) + it.marked(Subject::Replica) == 2 * victims.len()
+        };
+        self.follow(&mut changes, MARKED_WITHIN, are_marked).await;
+        Ok(Marks {
+            nodes: changes.seconds(Subject::Node, victims.len()),
+            replicas: changes.seconds(Subject::Replica, victims.len()),
+        })
+    }
+
+    /// Records that these nodes fail now, and returns that time.
+    pub(super) fn note_failed(&mut self, victims: &[usize]) -> Instant {
         let began = now();
         self.dead.extend(victims.iter().map(|node| (*node, began)));
-        self.swarm.crash(victims).await?;
-        let (mut nodes, mut replicas) = (BTreeMap::new(), BTreeMap::new());
-        while nodes.len() + replicas.len() < 2 * victims.len() && began.elapsed() < MARKED_WITHIN {
-            for change in self.swarm.changes().into_iter().filter(Change::is_mark) {
-                let marked = match change.subject {
-                    Subject::Node => &mut nodes,
-                    Subject::Replica => &mut replicas,
-                };
-                let dead = self.dead.get(&change.node);
-                match dead.and_then(|dead| change.at.checked_duration_since(*dead)) {
-                    Some(took) => {
-                        marked.entry(change.node).or_insert(took.as_secs_f64());
-                    }
-                    // The node is alive, or was still alive when it was marked.
-                    None => self.false_marks += usize::from(self.is_false(&change)),
+        began
+    }
+
+    /// Collects changes until `is_done`, or until the failure is `limit` old.
+    pub(super) async fn follow(
+        &mut self,
+        changes: &mut Changes,
+        limit: Duration,
+        is_done: impl Fn(&Changes) -> bool,
+    ) {
+        loop {
+            for change in self.swarm.changes() {
+                if self.is_false(&change) {
+                    self.false_marks += 1;
+                } else if change.at >= changes.began {
+                    changes.record(change);
                 }
             }
-            self.progress.reached(nodes.len() as u64);
+            self.progress.reached(changes.marked(Subject::Node) as u64);
+            if is_done(changes) || changes.began.elapsed() >= limit {
+                return;
+            }
             sleep(Duration::from_millis(50)).await;
         }
-        let times = |marked: BTreeMap<_, _>| {
-            let never = std::iter::repeat(f64::INFINITY);
-            let times = marked.into_values().chain(never);
-            times.take(victims.len()).collect()
-        };
-        Ok(Marks {
-            nodes: times(nodes),
-            replicas: times(replicas),
-        })
     }
 
     /// Records that these crashed nodes run again.
@@ -93,10 +165,14 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Whether a healthy node or its replica was marked.
+    /// Whether swimlet marked a healthy node or one of its pods.
     fn is_false(&self, change: &Change) -> bool {
         let back = self.back.get(&change.node);
-        change.is_mark() && back.is_none_or(|back| change.at > *back + INNOCENT_AFTER)
+        let is_dead = (self.dead.get(&change.node)).is_some_and(|dead| change.at >= *dead);
+        change.is_mark
+            && !change.is_by_kubernetes
+            && !is_dead
+            && back.is_none_or(|back| change.at > *back + INNOCENT_AFTER)
     }
 
     /// Records a phase, and counts the false positives among the changes that have not been read yet.

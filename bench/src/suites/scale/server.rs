@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use swimlet_rig::{ControlPlane, Options, eventually, repository};
 use temp_dir::TempDir;
 
+use super::SMALL_NODES_MAX;
 use super::options::Leases;
 use crate::figures::{Figure, Unit};
 use crate::machine::{ProcessWatch, Watch};
@@ -17,7 +18,6 @@ use crate::progress::Progress;
 use crate::swarm::{Kubelets, Rest};
 
 const CA_BUNDLE: &str = "/api/v1/namespaces/swimlet-system/configmaps/swimlet-ca";
-
 /// The rates of requests, and the CPU use of the servers.
 pub(super) struct Load {
     /// All of swimlet's writes, and those of them that go to Leases, per second.
@@ -29,8 +29,9 @@ pub(super) struct Load {
     pub(super) cores: f64,
 }
 
-/// Starts a control plane with the manifests of `size: large`, in enforce mode.
-pub(super) async fn install() -> Result<ControlPlane> {
+/// Starts a control plane with swimlet's manifests, in enforce mode. They have `size: large`, unless the phase
+/// `endpoints` has too few nodes for that.
+pub(super) async fn install(options: &super::Options) -> Result<ControlPlane> {
     // The API server reads the policy once, at its start.
     let folder = TempDir::new()?;
     let policy = folder.child("audit-policy.json");
@@ -42,13 +43,26 @@ pub(super) async fn install() -> Result<ControlPlane> {
         // It would otherwise look for a default route, which an isolated run lacks.
         "--advertise-address=127.0.0.1",
     ];
+    let mut base = Options::machine();
+    if options.times_endpoints() {
+        base = base.node_controllers();
+    }
     let cluster = ControlPlane::start(Options {
         admission_plugins: "NodeRestriction",
         api_server_flags: flags.map(String::from).into(),
-        ..Options::machine()
+        ..base
     })
     .await?;
-    for folder in ["daemonset/crds", "daemonset/overlays/large"] {
+    if options.times_endpoints() {
+        // It starts again once all nodes have joined, which leaves the CPU to them.
+        cluster.controller_manager()?.kill()?;
+    }
+    let manifests = if options.times_endpoints() && options.nodes() <= SMALL_NODES_MAX {
+        "daemonset/base"
+    } else {
+        "daemonset/overlays/large"
+    };
+    for folder in ["daemonset/crds", manifests] {
         let folder = repository().join(folder);
         cluster
             .try_kubectl(&["apply", "-k", &folder.to_string_lossy()])
@@ -84,8 +98,8 @@ fn audit_policy() -> Value {
     })
 }
 
-/// Creates the pod from which aggregators learn that Leases do not suffice, so that they ask for proof checks.
-pub(super) async fn raise_grace_period(admin: &Rest, leases: Leases) -> Result<()> {
+/// Creates the pod from which aggregators learn the grace period. If it is long, they ask for proof checks.
+pub(super) async fn show_grace_period(admin: &Rest, leases: Leases) -> Result<()> {
     let name = "kube-controller-manager";
     let flag = format!("--node-monitor-grace-period={}", leases.grace_period());
     let pod = json!({

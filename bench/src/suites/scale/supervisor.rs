@@ -18,10 +18,10 @@ use super::plan::{Batch, Part, batches};
 use super::results::{Results, passes};
 use super::slow_clock::SlowClock;
 use super::worker::{Job, Message};
-use super::{Options, log};
+use super::{Options, log, speed};
 use crate::figures::Findings;
 use crate::limits::{Limits, within};
-use crate::machine::{cores, now};
+use crate::machine::now;
 use crate::suites::agent::PRODUCT;
 
 const STATUS_INTERVAL: Duration = Duration::from_secs(30);
@@ -41,6 +41,11 @@ struct Supervisor<'a> {
 }
 
 pub(crate) fn run(options: &Options) -> Result<Findings> {
+    let is_alone = options.phases.len() == 1 && options.leases.is_none();
+    ensure!(
+        !options.times_endpoints() || (is_alone && options.slowdown.is_none()),
+        "the phase `endpoints` takes no other phase, no --leases and no --slowdown"
+    );
     let scratch = TempDir::new()?;
     let parent = if options.all {
         repository().join("target/reports")
@@ -48,7 +53,7 @@ pub(crate) fn run(options: &Options) -> Result<Findings> {
         scratch.path().to_owned()
     };
     let folder = options.results.as_deref();
-    let results = Results::open(folder, &parent, options.nodes(), options.quick)?;
+    let results = Results::open(folder, &parent, options.size(), options.quick)?;
     let mut parts = Vec::from_iter(Part::all().filter(|part| part.is_selected(options)));
     ensure!(!parts.is_empty(), "the phase `leases` needs `--leases off`");
     parts.retain(|part| !options.phases.is_empty() || !results.has_passed(*part));
@@ -63,21 +68,30 @@ pub(crate) fn run(options: &Options) -> Result<Findings> {
     for component in [Component::Etcd, Component::ApiServer, Component::Kubectl] {
         component.command()?;
     }
+    if options.times_endpoints() {
+        Component::ControllerManager.command()?;
+    }
     std::fs::copy(std::env::current_exe()?, scratch.child(WORKER))?;
     symlink(WORKER, scratch.child(PRODUCT))?;
     let binary = options.binary.clone().unwrap_or(scratch.child(PRODUCT));
     let version = output_of(Command::new(&binary).arg("--version"))?;
+    let cores = speed::measure()?;
+    log(&format!(
+        "==> this machine has the speed of {cores:.2} reference cores
+"
+    ));
     let mut supervisor = Supervisor {
         options,
         results,
         scratch: scratch.path(),
         binary,
         version: version.trim().to_owned(),
-        queue: batches(parts, options, cores()).into(),
+        queue: batches(parts, options, cores).into(),
     };
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let outcome = runtime.enable_all().build()?.block_on(supervisor.run());
-    let mut merged = supervisor.results.merge(options.all)?;
+    let is_whole_test = options.all && !options.times_endpoints();
+    let mut merged = supervisor.results.merge(is_whole_test)?;
     let aborted = merged.broken_off.take().map(anyhow::Error::msg);
     merged.after(outcome.and(aborted.map_or(Ok(()), Err)))
 }
@@ -186,9 +200,14 @@ impl Supervisor<'_> {
             left -= batch.start_time(options);
         }
         let minutes = (left - elapsed.min(expected)).as_secs().div_ceil(60);
+        let time = if elapsed > expected {
+            format!("over {minutes} min, because this takes longer than expected")
+        } else {
+            format!("about {minutes} min")
+        };
         let queued: usize = self.queue.iter().map(|batch| batch.steps.len()).sum();
         log(&format!(
-            "==> {doing}, at a slowdown of {}; phases left: {}, about {minutes} min\n",
+            "==> {doing}, at a slowdown of {}; phases left: {}, {time}\n",
             batch.slowdown,
             batch.steps.len() + queued
         ));

@@ -74,7 +74,7 @@ async fn run_cluster(options: &Options, job: &Job, progress: &mut Progress) -> R
         output_of(Command::new("ip").args(["link", "set", "lo", "up"]))?;
     }
     progress.begin("a real API server starts", 1);
-    let cluster = server::install().await?;
+    let cluster = server::install(options).await?;
     let client = cluster.client(&User::Admin).await?;
     let version = client.apiserver_version().await?.git_version;
     let reporter = Reporter {

@@ -1,4 +1,4 @@
-//! Nodes, Leases, ReplicaSets and pods of a realistic size.
+//! Nodes, Leases, workloads and pods of a realistic size.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -26,6 +26,7 @@ pub(super) fn node(name: &str, zone: &Zone, kubelet: SocketAddr) -> Value {
     json!({
         "metadata": {"name": name, "labels": {
             "kubernetes.io/hostname": name, "kubernetes.io/os": "linux", "kubernetes.io/arch": "amd64",
+            "beta.kubernetes.io/os": "linux", "beta.kubernetes.io/arch": "amd64",
             "topology.kubernetes.io/region": "region-1", "topology.kubernetes.io/zone": zone.as_str(),
             "node.kubernetes.io/instance-type": "standard-16",
         }},
@@ -77,8 +78,8 @@ pub(super) fn lease(node: &Value, duration: Duration) -> Value {
     })
 }
 
-/// A ReplicaSet like that of a Deployment. Its container has the name that [`pod_status`] reports.
-pub(super) fn replica_set(name: &str, replicas: usize) -> Value {
+/// A ReplicaSet or a DaemonSet. Its container has the name that [`pod_status`] reports.
+pub(super) fn workload(name: &str) -> Value {
     let labels = json!({"app.kubernetes.io/name": name, "pod-template-hash": "7d9f8c6b54"});
     let variable = |index| json!({"name": format!("SETTING_{index}"), "value": "https://service.example:8443"});
     let probe = json!({"httpGet": {"path": "/healthz", "port": 8080}});
@@ -92,24 +93,23 @@ pub(super) fn replica_set(name: &str, replicas: usize) -> Value {
     json!({
         "metadata": {"name": name, "labels": labels},
         "spec": {
-            "replicas": replicas,
             "selector": {"matchLabels": labels},
             "template": {"metadata": {"labels": labels}, "spec": {"containers": [container]}},
         },
     })
 }
 
-/// The pod of a DaemonSet or a ReplicaSet on `node`. It has the node's name, as `AgentPods` expects.
-pub(super) fn pod(workload: &Value, node: &str) -> Value {
+/// A pod of a DaemonSet or a ReplicaSet on `node`.
+pub(super) fn pod(workload: &Value, name: &str, node: &str) -> Value {
     let mut pod = workload["spec"]["template"].clone();
-    pod["metadata"]["name"] = node.into();
+    pod["metadata"]["name"] = name.into();
     pod["metadata"]["ownerReferences"] = json!([reference(workload)]);
     pod["metadata"]["ownerReferences"][0]["controller"] = true.into();
     pod["spec"]["nodeName"] = node.into();
     pod
 }
 
-pub(super) fn pod_status(host: IpAddr) -> Value {
+pub(super) fn pod_status(host: IpAddr, pod: IpAddr) -> Value {
     let (now, digest) = (Time(Timestamp::now()), "0".repeat(64));
     let kinds = [
         "PodScheduled",
@@ -120,13 +120,19 @@ pub(super) fn pod_status(host: IpAddr) -> Value {
     ];
     let condition = |kind| json!({"type": kind, "status": "True", "reason": null, "message": null, "lastTransitionTime": now});
     json!({
-        "phase": "Running", "hostIP": host, "podIP": host,
+        "phase": "Running", "hostIP": host, "podIP": pod,
         "conditions": kinds.map(condition),
         "containerStatuses": [{
             "name": "swimlet", "ready": true, "started": true, "state": {"running": {"startedAt": now}},
             "image": "swimlet", "imageID": format!("sha256:{digest}"), "containerID": format!("containerd://{digest}"),
         }],
     })
+}
+
+/// The patch with which a kubelet reverts a pod's mark.
+pub(super) fn pod_ready() -> Value {
+    let since = Time(Timestamp::now());
+    json!({"conditions": [{"type": "Ready", "status": "True", "lastTransitionTime": since}]})
 }
 
 pub(super) fn reference(object: &Value) -> Value {

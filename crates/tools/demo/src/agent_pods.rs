@@ -65,7 +65,9 @@ impl AgentPods {
     /// Resumes the node's echoes, also for a request that was made while the node was off.
     pub async fn power_on(&self, node: &str) -> anyhow::Result<()> {
         self.powered_off().remove(node);
-        self.echo(self.api.get(node).await?).await;
+        if let Some(pod) = self.api.get_opt(node).await? {
+            self.echo(pod).await;
+        }
         Ok(())
     }
 
