@@ -90,7 +90,7 @@ impl Rounds {
     /// Plans one round for all cases that are due, so that one datagram carries many subjects.
     pub(crate) fn plan(&self, view: &View<'_>, delay: Delay) -> Vec<Planned> {
         let turn = self.turn.wrapping_add(1);
-        let mut due = due_cases(view, self.pace.budget(view.world.nodes.len(), delay));
+        let mut due = due_cases(view, self.pace.budget(view.world.nodes.len(), delay), delay);
         // An overloaded verifier skips the last subjects. Cases with the fewest verifiers come
         // first, and the others take turns.
         let start = start_of(turn, due.len());
@@ -341,7 +341,7 @@ fn subjects(node: &Node) -> Vec<VerifySubject> {
 /// If they exceed the `budget`, those that have begun come first, so that some finish. Those that have finished
 /// wait for something else, and follow those that have not begun. Nodes whose replicas are marked come after
 /// those whose replicas still get traffic, and marked Nodes come last.
-fn due_cases<'a>(view: &View<'a>, budget: usize) -> Vec<(Slot, &'a Suspicion)> {
+fn due_cases<'a>(view: &View<'a>, budget: usize, delay: Delay) -> Vec<(Slot, &'a Suspicion)> {
     let nodes = &view.world.nodes;
     let due_by = |time| {
         let case_of = |(slot, node): (Slot, &'a Node)| Some((slot, node.case.as_ref()?));
@@ -352,7 +352,8 @@ fn due_cases<'a>(view: &View<'a>, budget: usize) -> Vec<(Slot, &'a Suspicion)> {
         return Vec::new();
     }
     let mut due: Vec<_> = due_by(view.now + ROUND_SLACK).collect();
-    let is_short = due.len() > budget;
+    // A late process would not return to a finished case before its rounds expire.
+    let finished_yield = due.len() > budget && delay.slowdown() == 1;
     due.sort_by_cached_key(|(slot, case)| {
         let node = &nodes[*slot];
         let has_begun = (1..ROUNDS_KEPT).contains(&case.rounds().count());
@@ -360,7 +361,7 @@ fn due_cases<'a>(view: &View<'a>, budget: usize) -> Vec<(Slot, &'a Suspicion)> {
             node.is_marked(),
             !node.is_undecided(),
             node.marks.pods().is_some(),
-            is_short && view.has_all_rounds(node),
+            finished_yield && view.has_all_rounds(node),
             !has_begun,
             case.next_round_at(),
             node.name(),

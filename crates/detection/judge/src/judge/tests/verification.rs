@@ -67,20 +67,25 @@ fn each_datagram_of_a_large_round_can_be_answered() {
 
 #[test]
 fn a_case_that_has_its_witnesses_leaves_a_short_budget_to_those_that_have_not_begun() {
-    let gets_round = |scene: &Scene| {
+    fn gets_round(scene: &Scene) -> bool {
         let mut scene = scene.clone();
         start_round(&mut scene);
         scene.node_mut().open_case(at(100)).next_round_at() > at(100)
-    };
+    }
     let mut scene = crash();
     assert!(gets_round(&scene));
     for mut suspect in (5..).map(node).take(20) {
         suspect.miss(100);
         scene.judge.world.nodes.insert(suspect);
     }
-    assert!(!gets_round(&scene));
-    scene.peer(3).confirm(99);
-    assert!(gets_round(&scene), "it has lost a witness");
+    each_causes(
+        &scene,
+        gets_round,
+        &[
+            |scene| scene.peer(3).confirm(99),
+            |scene| scene.judge.delay.record(at(100), Duration::from_millis(20)),
+        ],
+    );
 }
 
 fn polled(scene: &Scene) -> Option<Vec<MemberKey>> {
