@@ -38,8 +38,8 @@ pub(crate) struct Requester {
 /// Why a kubelet is to be asked, the most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Reason {
-    /// Like [`Self::NewSilence`], but too few peers can check the node, so no sample can stand in for it. A zone's
-    /// such nodes take turns with its others.
+    /// Like [`Self::NewSilence`], but too few peers can check the node, so no sample can stand in for it.
+    /// Such nodes alternate with the others of their zone.
     Unwitnessed,
     /// The kubelet has not been asked since peers began to miss the node.
     NewSilence,
