@@ -147,13 +147,10 @@ impl Scale<'_> {
     /// Returns the changes until all endpoints are ready again, and the time at which the hosts resumed.
     async fn pause_zone(&mut self, zone: &[usize]) -> Result<(Changes, Instant)> {
         self.run.progress.begin("a zone pauses", zone.len() as u64);
-        let mut changes = Changes::since(self.run.note_failed(zone));
-        let (frozen, end) = (self.run.swarm.freeze_agents(zone), sleep(PAUSE));
+        let mut changes = Changes::since(self.run.note_failed(zone), zone);
+        let frozen = self.run.swarm.freeze_agents(zone);
         self.run.swarm.stop_kubelets(zone).await?;
-        tokio::select! {
-            () = end => {}
-            () = self.run.follow(&mut changes, WAIT_MAX, |_| false) => {}
-        }
+        self.run.follow(&mut changes, PAUSE, |_| false).await;
         let resumed = now();
         drop(frozen);
         self.aggregators[zone[0]].thaw()?;
@@ -208,7 +205,7 @@ impl Scale<'_> {
     }
 
     async fn until_endpoints_leave(&mut self, zone: &[usize], began: Instant) -> Changes {
-        let (mut changes, replicas) = (Changes::since(began), self.replicas_in(zone));
+        let (mut changes, replicas) = (Changes::since(began, zone), self.replicas_in(zone));
         let have_left = |it: &Changes| it.marked(Subject::Endpoint) == replicas;
         self.run.follow(&mut changes, WAIT_MAX, have_left).await;
         changes

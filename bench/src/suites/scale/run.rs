@@ -1,6 +1,6 @@
 //! Times the marks of crashed nodes, counts false marks, and records the phases.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::iter::repeat;
 use std::time::{Duration, Instant};
 
@@ -37,6 +37,7 @@ pub(super) struct Marks {
 /// When the failed Nodes, their pods and their endpoints were marked, and when they were ready again.
 pub(super) struct Changes {
     began: Instant,
+    victims: BTreeSet<usize>,
     /// Each marked subject by its name.
     marks: BTreeMap<Subject, BTreeMap<String, Mark>>,
 }
@@ -49,12 +50,18 @@ struct Mark {
 
 impl Changes {
     /// Creates an empty record of a failure that `began` then.
-    pub(super) const fn since(began: Instant) -> Self {
-        let marks = BTreeMap::new();
-        Self { began, marks }
+    pub(super) fn since(began: Instant, victims: &[usize]) -> Self {
+        Self {
+            began,
+            victims: victims.iter().copied().collect(),
+            marks: BTreeMap::new(),
+        }
     }
 
     fn record(&mut self, change: Change) {
+        if change.at < self.began || !self.victims.contains(&change.node) {
+            return;
+        }
         let (marks, at) = (self.marks.entry(change.subject).or_default(), change.at);
         if change.is_mark {
             let (first_at, back_at) = (at, None);
@@ -115,7 +122,7 @@ impl<'a> Run<'a> {
     /// Crashes these nodes at once, and waits until they and their one replica each are marked.
     pub(super) async fn crash(&mut self, what: &str, victims: &[usize]) -> anyhow::Result<Marks> {
         self.progress.begin(what, victims.len() as u64);
-        let mut changes = Changes::since(self.note_failed(victims));
+        let mut changes = Changes::since(self.note_failed(victims), victims);
         self.swarm.crash(victims).await?;
         let are_marked = |it: &Changes| {
             it.marked(Subject::Node) + it.marked(Subject::Replica) == 2 * victims.len()
@@ -145,7 +152,7 @@ impl<'a> Run<'a> {
             for change in self.swarm.changes() {
                 if self.is_false(&change) {
                     self.false_marks += 1;
-                } else if change.at >= changes.began {
+                } else {
                     changes.record(change);
                 }
             }
@@ -191,5 +198,28 @@ impl<'a> Run<'a> {
             series: Vec::new(),
             load: watch.load(),
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// An overloaded controller manager may mark a live node. Its endpoints must not stand in for the zone's.
+    #[test]
+    fn only_the_failed_nodes_changes_are_timed() {
+        let began = now();
+        let mut changes = Changes::since(began, &[1]);
+        for (node, seconds) in [(2, 1), (1, 5)] {
+            changes.record(Change {
+                node,
+                subject: Subject::Endpoint,
+                name: format!("pod-{node}"),
+                is_mark: true,
+                is_by_kubernetes: true,
+                at: began + Duration::from_secs(seconds),
+            });
+        }
+        assert_eq!(changes.seconds(Subject::Endpoint, 2), [5.0, f64::INFINITY]);
     }
 }
