@@ -307,6 +307,14 @@ impl View<'_> {
         self.switches.hosts_needed(needed)
     }
 
+    /// How many hosts must find a node silent in its latest round, or in a first one.
+    pub(crate) fn witnesses_needed_now(&self, node: &Node) -> usize {
+        match current_rounds(node).next_back() {
+            Some(round) => self.witnesses_needed_in(node, round),
+            None => self.witnesses_needed(node),
+        }
+    }
+
     /// How many hosts must find a node silent in this round. Hosts without a path to it are not
     /// counted as available. If its observers have failed with it, only the remaining verifiers can have a path.
     fn witnesses_needed_in(&self, node: &Node, round: &Round) -> usize {

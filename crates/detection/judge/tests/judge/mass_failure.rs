@@ -111,6 +111,7 @@ fn two_aggregators_witness_a_node_whose_observers_fail_with_it() {
         .rfind(|it| it.node.name.as_str() == "n18")
         .unwrap();
     assert_eq!(decision.evidence.witnesses.len(), 2);
+    assert_eq!(decision.evidence.need, 2);
 }
 
 #[test]
