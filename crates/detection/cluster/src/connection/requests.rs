@@ -50,18 +50,18 @@ pub(crate) async fn get<T: DeserializeOwned>(
     }
 }
 
-/// Lists the collection at `path` consistently, and holds only one page at a time.
+/// Lists the collection at `path`, and holds only one page at a time. Returns the list's resourceVersion.
 pub(crate) async fn for_each<T: DeserializeOwned>(
     client: &Client,
     path: &str,
     mut params: ListParams,
     mut visit: impl FnMut(T),
-) -> Result<(), Fault> {
+) -> Result<String, Fault> {
     for _ in 0..PAGES_MAX {
         let page: List<T> = send(client, Request::new(path).list(&params)).await?;
         page.items.into_iter().for_each(&mut visit);
         if page.metadata.next_page.is_empty() {
-            return Ok(());
+            return Ok(page.metadata.resource_version);
         }
         params = params.continue_token(&page.metadata.next_page);
     }

@@ -10,6 +10,7 @@
 
 pub(crate) mod calls;
 pub(crate) mod changes;
+pub(crate) mod lists;
 pub(crate) mod manual;
 pub(crate) mod services;
 pub(crate) mod shared;

@@ -333,6 +333,28 @@ pub(crate) async fn every_service_and_every_page_of_slices_counts(server: Server
     assert!(lists.iter().any(|list| list.query.contains("continue=")));
 }
 
+/// Otherwise each would wait up to 100 ms for the server's cache.
+pub(crate) async fn lists_that_follow_a_consistent_one_read_its_version(server: Server) {
+    let setup = leader(server, &["b"]).await;
+    let client = &setup.client;
+    for app in ["many", "single"] {
+        pod(client, app, "a", json!({})).await;
+    }
+    let selects = |app| json!({"selector": {"app": app}, "clusterIP": "None"});
+    // Six lists read the slices, four at a time, and the last has that of `single`.
+    for index in 0..100 {
+        let name = format!("many-{index}");
+        service(client, &name, selects("many"), &["a", "b"]).await;
+    }
+    service(client, "single", selects("single"), &["a", "b"]).await;
+    setup.carry_out(PodOrder::MarkReplicas).await;
+    assert_eq!(marked(client).await, ["many-a", "single-a"]);
+    let lists = our_requests(&setup.server, "endpointslices", "", Verb::List);
+    let is_exact = |list: &RequestRecord| list.query.contains("resourceVersionMatch=Exact");
+    assert!(lists.iter().any(is_exact), "{lists:?}");
+    assert!(lists.iter().all(|list| list.code == 200), "{lists:?}");
+}
+
 pub(crate) async fn failed_nodes_share_the_reads_of_their_own_services(server: Server) {
     let setup = leader(server, &["b", "c", "d"]).await;
     let (server, client, failed) = (&setup.server, &setup.client, ["a", "c", "d"]);

@@ -18,7 +18,9 @@ use crate::connection::requests;
 use crate::objects::service::{Service, Slice, slices_path};
 use crate::writes::context::MarkContext;
 use crate::writes::pods::calls;
-use crate::writes::pods::services::{SERVICES_PER_LIST, for_each_slice, list_services, slices_of};
+use crate::writes::pods::lists::{
+    SERVICES_PER_LIST, Snapshot, for_each_slice, list_services, slices_of,
+};
 
 /// How a pass ended.
 #[derive(Debug)]
@@ -111,7 +113,7 @@ impl Pass<'_> {
     /// serving. The reads are not shared with the pod controller's, because a patch's precondition
     /// does not cover the Service's other slices.
     async fn affected_in(&self, namespace: String, pods: Vec<Pod>) -> Result<Vec<Affected>, Fault> {
-        let mut services = list_services(self.context, &namespace).await?;
+        let mut services = list_services(self.context, &Snapshot::default(), &namespace).await?;
         services.retain(|it| {
             it.allows_marking() && pods.iter().any(|pod| it.selects(&pod.source.labels))
         });
@@ -134,7 +136,14 @@ impl Pass<'_> {
                 pods.extend(own);
                 slices.push(slice);
             };
-            for_each_slice(self.context, &namespace, &selector, add).await?;
+            for_each_slice(
+                self.context,
+                &Snapshot::default(),
+                &namespace,
+                &selector,
+                add,
+            )
+            .await?;
             found.retain(|_, (_, pods)| !pods.is_empty());
             affected.extend(found.into_iter().map(|(service, (slices, pods))| Affected {
                 namespace: namespace.clone(),

@@ -10,31 +10,22 @@ use futures::future::{BoxFuture, Shared, join_all};
 use futures::{FutureExt, StreamExt, stream};
 use k8s_openapi::api::apps::v1::DaemonSet;
 use kube::Resource;
-use kube::api::ListParams;
 use swimlet_client::{NAMESPACES_AT_ONCE, Owner, Pod, PodContext, Service};
 use swimlet_protocol::lock;
 use tokio::time::Instant;
 
+use super::lists::{SERVICES_PER_LIST, Snapshot, for_each_slice, list_services, slices_of};
 use crate::connection::access::Access;
 use crate::connection::fault::Fault;
 use crate::connection::requests;
 use crate::objects::pod_traits::Rollout;
-use crate::objects::service::{SERVICE_NAME_LABEL, Service as ServiceView, Slice, slices_path};
+use crate::objects::service::{Service as ServiceView, Slice};
 use crate::writes::context::MarkContext;
 
 /// How long a read is shared after its end. That and the API server's speed bound the number of reads that are kept.
 const SHARED_FOR: Duration = Duration::from_millis(900);
 /// What each host with a ready endpoint adds to that. A larger Service costs more to read, and is slower to run out.
 const SHARED_PER_HOST: Duration = Duration::from_millis(10);
-/// The Services per page, about 0.5 MB.
-const SERVICES_PER_PAGE: u32 = 250;
-/// The slices per page: 0.6 MB with the controller's default of 100 endpoints in each.
-const SLICES_PER_PAGE: u32 = 20;
-/// The Services whose slices one list selects. Most have one slice, so one page usually has them all.
-pub(crate) const SERVICES_PER_LIST: usize = 20;
-/// The concurrent lists of Services and slices, for all nodes together. Each takes up to 3 MB while
-/// its page is decoded, and several seats of the API server.
-pub(super) const LISTS_AT_ONCE: usize = NAMESPACES_AT_ONCE;
 
 /// A namespace, and the name of an object in it.
 type Key = (String, String);
@@ -51,6 +42,8 @@ pub(super) struct Reads {
     /// One read can serve several Services.
     endpoints: Mutex<BTreeMap<Key, Read<Endpoints>>>,
     rollouts: Mutex<BTreeMap<Key, Read<Rollout>>>,
+    service_snapshot: Arc<Snapshot>,
+    slice_snapshot: Arc<Snapshot>,
 }
 
 /// Returns the permissions for these reads. Without them, pods wait for their Node.
@@ -70,6 +63,8 @@ impl Reads {
             services: Mutex::default(),
             endpoints: Mutex::default(),
             rollouts: Mutex::default(),
+            service_snapshot: Arc::default(),
+            slice_snapshot: Arc::default(),
         }
     }
 
@@ -148,7 +143,8 @@ impl Reads {
 
     fn services(&self, namespace: &str) -> Read<Vec<ServiceView>> {
         let (context, name) = (Arc::clone(&self.context), namespace.to_owned());
-        let read = async move { list_services(&context, &name).await };
+        let snapshot = Arc::clone(&self.service_snapshot);
+        let read = async move { list_services(&context, &snapshot, &name).await };
         let mut reads = lock(&self.services);
         reads
             .entry(namespace.to_owned())
@@ -170,7 +166,8 @@ impl Reads {
             };
             let (context, services) =
                 (Arc::clone(&self.context), batch.iter().map(empty).collect());
-            let read = share(read_endpoints(context, namespace.to_owned(), services));
+            let (snapshot, namespace) = (Arc::clone(&self.slice_snapshot), namespace.to_owned());
+            let read = share(read_endpoints(context, snapshot, namespace, services));
             reads.extend(batch.iter().map(|service| (key(service), read.clone())));
         }
         services
@@ -197,43 +194,10 @@ impl Reads {
     }
 }
 
-/// Lists the namespace's Services that follow their pods' readiness.
-pub(crate) async fn list_services(
-    context: &MarkContext,
-    namespace: &str,
-) -> Result<Vec<ServiceView>, Fault> {
-    let path = format!("/api/v1/namespaces/{namespace}/services");
-    let (params, mut all) = (ListParams::default().limit(SERVICES_PER_PAGE), Vec::new());
-    let add = |it: ServiceView| all.extend(it.follows_readiness().then_some(it));
-    // The semaphore is never closed.
-    let _permit = context.pods.lists.acquire().await;
-    requests::for_each(&context.client, &path, params, add).await?;
-    Ok(all)
-}
-
-/// Returns the label selector for the slices of these Services, at most [`SERVICES_PER_LIST`].
-pub(crate) fn slices_of<'a>(services: impl Iterator<Item = &'a str>) -> String {
-    let names = Vec::from_iter(services).join(",");
-    format!("{SERVICE_NAME_LABEL} in ({names})")
-}
-
-/// Lists the namespace's slices that match a label selector. The read is consistent.
-pub(crate) async fn for_each_slice(
-    context: &MarkContext,
-    namespace: &str,
-    selector: &str,
-    visit: impl FnMut(Slice),
-) -> Result<(), Fault> {
-    let params = ListParams::default()
-        .labels(selector)
-        .limit(SLICES_PER_PAGE);
-    let _permit = context.pods.lists.acquire().await;
-    requests::for_each(&context.client, &slices_path(namespace), params, visit).await
-}
-
 /// Adds their endpoints to the Services. One whose Node does not exist does not count.
 async fn read_endpoints(
     context: Arc<MarkContext>,
+    snapshot: Arc<Snapshot>,
     namespace: String,
     mut services: BTreeMap<String, Service>,
 ) -> Result<Endpoints, Fault> {
@@ -248,7 +212,7 @@ async fn read_endpoints(
             service.add_slice(slice.kind(), hosts);
         }
     };
-    for_each_slice(&context, &namespace, &selector, add).await?;
+    for_each_slice(&context, &snapshot, &namespace, &selector, add).await?;
     Ok(services
         .into_iter()
         .map(|(name, it)| (name, Arc::new(it)))

@@ -7,7 +7,7 @@ use swimlet_protocol::{Moment, lock};
 use tokio::sync::{Notify, Semaphore};
 
 use super::changes::Changes;
-use super::services::LISTS_AT_ONCE;
+use super::lists::LISTS_AT_ONCE;
 use crate::tasks::clock::Clock;
 use crate::watches::store::{Change, NodeStore};
 use crate::writes::endpoint_queue::EndpointQueue;
