@@ -229,7 +229,7 @@ spec:
           resources:
             requests:
               cpu: 200m
-              memory: 64Mi
+              memory: 128Mi
             limits:
               memory: 512Mi
           securityContext:
