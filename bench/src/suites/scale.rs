@@ -418,11 +418,7 @@ impl Scale<'_> {
         let cores = cpu_s.reduce(f64::max).map(|cpu_s| cpu_s / seconds);
         let cores = Figure::new("aggregator CPU, maximum", Unit::Cores, cores);
         figures.extend([
-            // In a mass failure, an aggregator may use more than it requests.
-            match self.step {
-                Some(Step::Zone) => cores,
-                _ => self.timed(cores, self.resources.cores),
-            },
+            self.timed(cores, self.resources.cores),
             peak.must(self.resources.memory_mb),
             failed_requests(self.kubelets),
         ]);

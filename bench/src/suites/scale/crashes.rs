@@ -14,8 +14,8 @@ use crate::machine::{ProcessWatch, Watch, now};
 
 /// A zone stays down this long after its last mark, so that the peak covers the gossip that follows.
 const STAYS_DOWN: Duration = Duration::from_secs(5);
-/// For 99% of a zone's replicas.
-const MOST_OF_A_ZONE_WITHIN: Duration = Duration::from_secs(45);
+/// The limits in seconds for a zone's replicas, at the median and for the last.
+const ZONE_REPLICAS_WITHIN: [f64; 2] = [12.0, 30.0];
 /// For the Nodes of a few crashes.
 const NODE_MARKED_WITHIN: Duration = Duration::from_secs(45);
 
@@ -47,7 +47,7 @@ impl Scale<'_> {
                 break;
             }
         }
-        let figures = self.marks(&times, replica_max, NODE_MARKED_WITHIN.as_secs_f64());
+        let figures = self.marks(&times, [replica_max; 2], NODE_MARKED_WITHIN.as_secs_f64());
         self.end(&what, watch, figures, slowest_recovery)
     }
 
@@ -60,12 +60,10 @@ impl Scale<'_> {
         let leader_ms = leader.cpu_s("") * 1_000.0 / victims.len() as f64;
         sleep(STAYS_DOWN).await;
         let [idle, peak] = self.traffic(&onset);
-        let max = MARKED_WITHIN.as_secs_f64();
-        let mut figures = self.marks(&times, max, max);
+        let mut figures = self.marks(&times, ZONE_REPLICAS_WITHIN, MARKED_WITHIN.as_secs_f64());
         let p99 = |name, times| Figure::new(name, Unit::Seconds, percentile(times, 99));
-        let most = p99("crash to the replica's mark, p99", &times.replicas);
         figures.extend([
-            self.timed(most, MOST_OF_A_ZONE_WITHIN.as_secs_f64()),
+            p99("crash to the replica's mark, p99", &times.replicas),
             p99("crash to the Node's mark, p99", &times.nodes),
             Figure::new(
                 "the leader's CPU time per dead node",
@@ -152,13 +150,13 @@ impl Scale<'_> {
         Ok(self.run.swarm.zone(zone).collect())
     }
 
-    /// The figures of both steps, with their limits in seconds.
-    fn marks(&self, times: &Marks, replica_max: f64, node_max: f64) -> Vec<Figure> {
+    /// The figures of both steps, with their limits in seconds. The replicas have one for the median and one for the last.
+    fn marks(&self, times: &Marks, replica_max: [f64; 2], node_max: f64) -> Vec<Figure> {
         let crashed = times.nodes.len();
         let mut figures = vec![Figure::count("crashed nodes in all trials", crashed)];
-        for (what, times, max) in [
+        for (what, times, [median_max, max]) in [
             ("replica", &times.replicas, replica_max),
-            ("Node", &times.nodes, node_max),
+            ("Node", &times.nodes, [node_max; 2]),
         ] {
             let time = |name, percent| {
                 let name = format!("crash to the {what}'s mark, {name}");
@@ -167,7 +165,7 @@ impl Scale<'_> {
             let slowest = time("maximum", 100).must(MARKED_WITHIN.as_secs_f64());
             let unmarked = times.iter().filter(|time| time.is_infinite()).count();
             figures.extend([
-                time("median", 50),
+                self.timed(time("median", 50), median_max),
                 self.timed(slowest, max),
                 Figure::count(format!("dead {what}s never marked"), unmarked).must(0.0),
             ]);

@@ -77,8 +77,7 @@ pub(crate) fn run(options: &Options) -> Result<Findings> {
     let version = output_of(Command::new(&binary).arg("--version"))?;
     let cores = speed::measure()?;
     log(&format!(
-        "==> this machine has the speed of {cores:.2} reference cores
-"
+        "==> this machine has the speed of {cores:.2} reference cores\n"
     ));
     let mut supervisor = Supervisor {
         options,
