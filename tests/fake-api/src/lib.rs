@@ -46,9 +46,8 @@
 //! - A JSON patch may only `test`, and `add` to an object (else 422).
 //! - No server-side apply (415) and no `dryRun`. Only a Pod's conditions have `managedFields`. Their entries have no
 //!   time, and a client cannot set them.
-//! - The later pages of a list show the newest state, not that of the first page. So does a list with
-//!   `resourceVersionMatch=Exact`.
-//! - A label selector with `<` or `>` is refused (400).
+//! - The later pages of a list show the newest state, not that of the first page. `resourceVersionMatch=Exact` is
+//!   refused (400), and so is a label selector with `<` or `>`.
 //! - Resource version 0 reads the newest state, never an older cache; a list that must be newer than the newest version
 //!   is refused at once (504) instead of after three seconds.
 //! - Deletion is immediate: no grace period, finalizers or garbage collection, so a Lease outlives its Node. Namespaces

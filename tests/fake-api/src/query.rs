@@ -18,6 +18,7 @@ pub(crate) struct RawListOptions {
     label_selector: Option<String>,
     field_selector: Option<String>,
     resource_version: Option<String>,
+    resource_version_match: Option<String>,
     allow_watch_bookmarks: Option<String>,
     send_initial_events: Option<String>,
     timeout_seconds: Option<u64>,
@@ -45,6 +46,11 @@ pub(crate) struct ListOptions {
 
 impl ListOptions {
     pub(crate) fn parse(resource: Resource, raw: &RawListOptions) -> Result<Self, ApiError> {
+        if raw.resource_version_match.as_deref() == Some("Exact") {
+            return Err(ApiError::bad_request(
+                "resourceVersionMatch=Exact is not supported by the fake API server: use NotOlderThan",
+            ));
+        }
         let version = given(&raw.resource_version).map(|text| {
             text.parse::<u64>()
                 .map_err(|_| ApiError::bad_request(format!("invalid resource version {text:?}")))

@@ -1,6 +1,7 @@
 //! Every Node, by name and by its agent's key.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
+use std::hash::{BuildHasherDefault, DefaultHasher};
 use std::ops::{Index, IndexMut};
 
 use swimlet_protocol::{MemberKey, NodeName};
@@ -17,7 +18,8 @@ pub(crate) struct Slot(usize);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Nodes {
     by_name: BTreeMap<NodeName, Slot>,
-    by_key: BTreeMap<MemberKey, Slot>,
+    /// Each tick looks up every accuser and verifier of every case here.
+    by_key: HashMap<MemberKey, Slot, BuildHasherDefault<DefaultHasher>>,
     slots: Vec<Option<Node>>,
     free: Vec<usize>,
 }
