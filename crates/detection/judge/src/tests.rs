@@ -75,6 +75,7 @@ impl Facts {
                 heartbeats: Heartbeats::Silent,
                 rounds: 0,
                 witnesses: [].into(),
+                witnesses_needed: 3,
                 is_witnessed: false,
                 both_paths_failed: false,
                 hung_port: None,

@@ -56,6 +56,8 @@ pub(crate) struct Peers {
     pub(crate) rounds: u32,
     /// The witnesses of the latest full round.
     pub(crate) witnesses: Votes,
+    /// How many witnesses that round needed.
+    pub(crate) witnesses_needed: usize,
     /// Two rounds were full.
     pub(crate) is_witnessed: bool,
     /// Witnesses lost both the agent and the kubelet port, on paths that had worked.
@@ -126,6 +128,7 @@ impl View<'_> {
             heartbeats: node.heartbeats.state_since(self.now),
             rounds: 0,
             witnesses: Votes::new(),
+            witnesses_needed: self.witnesses_needed(node),
             is_witnessed: false,
             both_paths_failed: false,
             hung_port: None,
@@ -145,7 +148,7 @@ impl View<'_> {
             Port::AnswersTls => Some(case.opened_at()),
         };
         let heartbeats = node.heartbeats.state_since(began.unwrap_or(self.now));
-        let (rounds, witnesses) = self.full_rounds(node, case, port);
+        let (rounds, (witnesses, witnesses_needed)) = self.full_rounds(node, case, port);
         let is_witnessed = began.is_some() && rounds >= ROUNDS_MIN;
         let began = began.unwrap_or(case.opened_at());
         let has_left = node.contact.has_left();
@@ -168,6 +171,7 @@ impl View<'_> {
             heartbeats,
             rounds,
             witnesses,
+            witnesses_needed,
             is_witnessed,
             both_paths_failed: !has_left
                 && self.path_failed(node, Findings::lost_agent)
@@ -256,14 +260,15 @@ impl View<'_> {
         self.silence_began(node).or(lasts.then_some(suspected_at))
     }
 
-    /// Returns the number of full rounds, and the votes of the latest one.
-    fn full_rounds(&self, node: &Node, case: &Suspicion, port: Port) -> (u32, Votes) {
-        let (mut full, mut latest) = (case.full_before(), Votes::new());
+    /// Returns the number of full rounds, and the votes of the latest one with the number that it needed.
+    fn full_rounds(&self, node: &Node, case: &Suspicion, port: Port) -> (u32, (Votes, usize)) {
+        let mut full = case.full_before();
+        let mut latest = (Votes::new(), self.witnesses_needed(node));
         let mut count = |votes: Votes, needed| {
             let is_full = votes.len() >= needed;
             full = full.saturating_add(u32::from(is_full));
-            if is_full || latest.is_empty() {
-                latest = votes;
+            if is_full || latest.0.is_empty() {
+                latest = (votes, needed);
             }
         };
         if matches!(port, Port::Refuses | Port::AcceptsOnly) {
@@ -305,14 +310,6 @@ impl View<'_> {
     fn witnesses_needed(&self, node: &Node) -> usize {
         let needed = self.census.witnesses_needed(node.name());
         self.switches.hosts_needed(needed)
-    }
-
-    /// How many hosts must find a node silent in its latest round, or in a first one.
-    pub(crate) fn witnesses_needed_now(&self, node: &Node) -> usize {
-        match current_rounds(node).next_back() {
-            Some(round) => self.witnesses_needed_in(node, round),
-            None => self.witnesses_needed(node),
-        }
     }
 
     /// How many hosts must find a node silent in this round. Hosts without a path to it are not

@@ -123,7 +123,7 @@ impl Judge {
             heartbeats_silent: node.heartbeats.silent_for(self.now),
             lease: node.heartbeats.fingerprint(),
             witnesses,
-            need: self.view().witnesses_needed_now(node),
+            need: peers.witnesses_needed,
             rounds: peers.rounds,
             weakness: None,
             lifecycle: node.seen.lifecycle.clone(),
