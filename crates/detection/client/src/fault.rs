@@ -92,6 +92,13 @@ impl Fault {
         )
     }
 
+    /// Returns whether a list may have asked for a resourceVersion that the server's cache has not reached. The
+    /// server waits 3 s for it, and then returns 504.
+    #[must_use]
+    pub const fn may_be_unreached_version(&self) -> bool {
+        matches!(self, Self::Timeout(_) | Self::Busy { code: 504, .. })
+    }
+
     /// Returns whether the API server responded.
     #[must_use]
     pub fn is_answer(&self) -> bool {

@@ -101,8 +101,8 @@ impl PodController {
                 pods
             }
             Err(fault) => {
-                // After a restore of etcd, no list is as new as that. The server waits 3 s, and then returns 504.
-                if matches!(fault, Fault::Timeout(_) | Fault::Busy { code: 504, .. }) {
+                // After a restore of etcd, no list is as new as that.
+                if fault.may_be_unreached_version() {
                     node.version = 0;
                 }
                 return self.end_pass(now, index, PassOutcome::Failed(fault));

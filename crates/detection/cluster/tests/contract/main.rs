@@ -212,7 +212,7 @@ const CASES: &[Case] = cases! {
         a_waiting_pod_leaves_once_another_endpoint_is_ready,
         an_endpoint_on_a_deleted_node_does_not_count,
         every_service_and_every_page_of_slices_counts,
-        lists_that_follow_a_consistent_one_read_its_version,
+        lists_in_quick_succession_reuse_a_resource_version,
         failed_nodes_share_the_reads_of_their_own_services,
         no_request_is_made_without_an_order,
         pods_wait_while_a_read_is_forbidden,

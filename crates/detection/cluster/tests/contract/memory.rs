@@ -29,7 +29,7 @@ const ENDPOINTS: usize = 150_000;
 const NODES: usize = 1_000;
 /// The EndpointSlice controller's default.
 const ENDPOINTS_PER_SLICE: usize = 100;
-/// Half of what an aggregator of the default size requests.
+/// A quarter of what an aggregator of the default size requests.
 const GROWTH_MAX_MIB: u64 = 32;
 
 pub(crate) async fn one_service(server: Server) {

@@ -333,26 +333,27 @@ pub(crate) async fn every_service_and_every_page_of_slices_counts(server: Server
     assert!(lists.iter().any(|list| list.query.contains("continue=")));
 }
 
-/// Otherwise each would wait up to 100 ms for the server's cache.
-pub(crate) async fn lists_that_follow_a_consistent_one_read_its_version(server: Server) {
+/// Each consistent list waits up to 100 ms for the server's cache.
+pub(crate) async fn lists_in_quick_succession_reuse_a_resource_version(server: Server) {
     let setup = leader(server, &["b"]).await;
     let client = &setup.client;
-    for app in ["many", "single"] {
+    for app in ["many", "web"] {
         pod(client, app, "a", json!({})).await;
     }
-    let selects = |app| json!({"selector": {"app": app}, "clusterIP": "None"});
-    // Six lists read the slices, four at a time, and the last has that of `single`.
+    // Six lists read the slices, four at a time. `many-a` waits for its first Service, so they repeat.
     for index in 0..100 {
-        let name = format!("many-{index}");
-        service(client, &name, selects("many"), &["a", "b"]).await;
+        let spec = json!({"selector": {"app": "many"}, "clusterIP": "None"});
+        let hosts = ["a", if index == 0 { "!b" } else { "b" }];
+        service(client, &format!("many-{index}"), spec, &hosts).await;
     }
-    service(client, "single", selects("single"), &["a", "b"]).await;
+    service(client, "web", json!({}), &["a", "b"]).await;
     setup.carry_out(PodOrder::MarkReplicas).await;
-    assert_eq!(marked(client).await, ["many-a", "single-a"]);
-    let lists = our_requests(&setup.server, "endpointslices", "", Verb::List);
-    let is_exact = |list: &RequestRecord| list.query.contains("resourceVersionMatch=Exact");
-    assert!(lists.iter().any(is_exact), "{lists:?}");
-    assert!(lists.iter().all(|list| list.code == 200), "{lists:?}");
+    let is_reuse = |list: &RequestRecord| {
+        list.query.contains("resourceVersionMatch=NotOlderThan") && list.code == 200
+    };
+    let lists = || our_requests(&setup.server, "endpointslices", "", Verb::List);
+    until("a version is reused", async || lists().iter().any(is_reuse)).await;
+    assert_eq!(marked(client).await, ["web-a"]);
 }
 
 pub(crate) async fn failed_nodes_share_the_reads_of_their_own_services(server: Server) {

@@ -19,7 +19,7 @@ use crate::objects::service::{Service, Slice, slices_path};
 use crate::writes::context::MarkContext;
 use crate::writes::pods::calls;
 use crate::writes::pods::lists::{
-    SERVICES_PER_LIST, Snapshot, for_each_slice, list_services, slices_of,
+    Freshness, SERVICES_PER_LIST, for_each_slice, list_services, slices_of,
 };
 
 /// How a pass ended.
@@ -113,7 +113,7 @@ impl Pass<'_> {
     /// serving. The reads are not shared with the pod controller's, because a patch's precondition
     /// does not cover the Service's other slices.
     async fn affected_in(&self, namespace: String, pods: Vec<Pod>) -> Result<Vec<Affected>, Fault> {
-        let mut services = list_services(self.context, &Snapshot::default(), &namespace).await?;
+        let mut services = list_services(self.context, &Freshness::default(), &namespace).await?;
         services.retain(|it| {
             it.allows_marking() && pods.iter().any(|pod| it.selects(&pod.source.labels))
         });
@@ -138,7 +138,7 @@ impl Pass<'_> {
             };
             for_each_slice(
                 self.context,
-                &Snapshot::default(),
+                &Freshness::default(),
                 &namespace,
                 &selector,
                 add,

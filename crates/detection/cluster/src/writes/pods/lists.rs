@@ -23,38 +23,47 @@ pub(crate) const SERVICES_PER_LIST: usize = 20;
 /// The concurrent lists of Services and slices, for all nodes together. Each takes up to 3 MB while
 /// its page is decoded, and several seats of the API server.
 pub(super) const LISTS_AT_ONCE: usize = NAMESPACES_AT_ONCE;
-/// How often an API server confirms that its watch cache is current. A consistent list waits for that.
-const CACHE_CONFIRMED_EVERY: Duration = Duration::from_millis(100);
+/// How long a consistent list's resourceVersion is reused, from the start of that list. It waits up to half of that
+/// for the API server to confirm its watch cache, which happens at most every 100 ms.
+const REUSED_FOR: Duration = Duration::from_millis(200);
+/// How long none is reused after such a list has timed out. With an old etcd, the cache may not reach the version.
+const SUSPENDED_FOR: Duration = Duration::from_mins(1);
 
-/// The resourceVersion of the latest consistent list of one resource, and when that list ended.
+/// When the latest consistent list of one resource began, and its resourceVersion.
 ///
-/// The lists that follow at once read the same version. If each were consistent, the lists for a lost zone would
-/// spend most of their time waiting.
+/// The next lists need only be as new as that. If each were consistent, the lists for a lost zone would spend most of
+/// their time waiting.
 #[derive(Debug, Default)]
-pub(crate) struct Snapshot(Mutex<Option<(Instant, String)>>);
+pub(crate) struct Freshness(Mutex<Option<(Instant, Option<String>)>>);
 
-impl Snapshot {
-    fn record(&self, now: Instant, version: String) {
-        *lock(&self.0) = Some((now, version)).filter(|(_, version)| !version.is_empty());
+impl Freshness {
+    /// Keeps the later of this entry and the stored one.
+    fn record(&self, began: Instant, version: Option<String>) {
+        let mut latest = lock(&self.0);
+        *latest = latest.take().max(Some((began, version)));
+    }
+
+    fn suspend(&self, now: Instant) {
+        self.record(now + SUSPENDED_FOR, None);
     }
 
     /// Returns the version, unless a consistent list is due.
     fn version(&self, now: Instant) -> Option<String> {
-        let (ended, version) = lock(&self.0).clone()?;
-        (now - ended < CACHE_CONFIRMED_EVERY).then_some(version)
+        let (began, version) = lock(&self.0).clone()?;
+        version.filter(|version| now - began < REUSED_FOR && !version.is_empty())
     }
 }
 
-/// Lists the namespace's Services that follow their pods' readiness. With a new `snapshot`, the read is consistent.
+/// Lists the namespace's Services that follow their pods' readiness. With a new `freshness`, the read is consistent.
 pub(crate) async fn list_services(
     context: &MarkContext,
-    snapshot: &Snapshot,
+    freshness: &Freshness,
     namespace: &str,
 ) -> Result<Vec<Service>, Fault> {
     let path = format!("/api/v1/namespaces/{namespace}/services");
     let (params, mut all) = (ListParams::default().limit(SERVICES_PER_PAGE), Vec::new());
     let add = |it: Service| all.extend(it.follows_readiness().then_some(it));
-    for_each(context, snapshot, &path, params, add).await?;
+    for_each(context, freshness, &path, params, add).await?;
     Ok(all)
 }
 
@@ -64,10 +73,10 @@ pub(crate) fn slices_of<'a>(services: impl Iterator<Item = &'a str>) -> String {
     format!("{SERVICE_NAME_LABEL} in ({names})")
 }
 
-/// Lists the namespace's slices that match a label selector. With a new `snapshot`, the read is consistent.
+/// Lists the namespace's slices that match a label selector. With a new `freshness`, the read is consistent.
 pub(crate) async fn for_each_slice(
     context: &MarkContext,
-    snapshot: &Snapshot,
+    freshness: &Freshness,
     namespace: &str,
     selector: &str,
     visit: impl FnMut(Slice),
@@ -75,27 +84,31 @@ pub(crate) async fn for_each_slice(
     let params = ListParams::default()
         .labels(selector)
         .limit(SLICES_PER_PAGE);
-    for_each(context, snapshot, &slices_path(namespace), params, visit).await
+    for_each(context, freshness, &slices_path(namespace), params, visit).await
 }
 
 async fn for_each<T: DeserializeOwned>(
     context: &MarkContext,
-    snapshot: &Snapshot,
+    freshness: &Freshness,
     path: &str,
     params: ListParams,
     visit: impl FnMut(T),
 ) -> Result<(), Fault> {
     // The semaphore is never closed.
     let _permit = context.pods.lists.acquire().await;
-    if let Some(version) = snapshot.version(Instant::now()) {
-        // `NotOlderThan` would time out on a server that cannot ask its etcd to advance the cache.
-        let params = params.at(&version).matching(VersionMatch::Exact);
-        requests::for_each(&context.client, path, params, visit).await?;
-    } else {
+    let began = Instant::now();
+    let Some(version) = freshness.version(began) else {
         let version = requests::for_each(&context.client, path, params, visit).await?;
-        snapshot.record(Instant::now(), version);
+        freshness.record(began, Some(version));
+        return Ok(());
+    };
+    // With `Exact`, many servers would read the whole namespace from etcd.
+    let params = params.at(&version).matching(VersionMatch::NotOlderThan);
+    let listed = requests::for_each(&context.client, path, params, visit).await;
+    if listed.as_ref().is_err_and(Fault::may_be_unreached_version) {
+        freshness.suspend(Instant::now());
     }
-    Ok(())
+    listed.map(drop)
 }
 
 #[cfg(test)]
@@ -103,13 +116,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_version_is_read_again_only_for_a_tenth_of_a_second() {
-        let (snapshot, ended) = (Snapshot::default(), Instant::now());
-        let version_after = |ms| snapshot.version(ended + Duration::from_millis(ms));
-        assert_eq!(version_after(0), None);
-        snapshot.record(ended, "7".to_owned());
-        assert_eq!([99, 100].map(version_after), [Some("7".to_owned()), None]);
-        snapshot.record(ended, String::new());
-        assert_eq!(version_after(0), None);
+    fn the_version_of_the_list_that_began_last_is_reused_for_200_ms() {
+        let (freshness, start) = (Freshness::default(), Instant::now());
+        let at = |ms| start + Duration::from_millis(ms);
+        let version = |ms: u64| Some(ms.to_string());
+        assert_eq!(freshness.version(at(0)), None);
+        for began in [50, 0] {
+            freshness.record(at(began), version(began));
+        }
+        let versions = [249, 250].map(|ms| freshness.version(at(ms)));
+        assert_eq!(versions, [version(50), None]);
+    }
+
+    #[test]
+    fn no_version_is_reused_for_a_minute_after_a_timeout() {
+        let (freshness, start) = (Freshness::default(), Instant::now());
+        freshness.suspend(start);
+        let is_reused = [0, 59, 61].map(|seconds| {
+            let now = start + Duration::from_secs(seconds);
+            freshness.record(now, Some("7".to_owned()));
+            freshness.version(now).is_some()
+        });
+        assert_eq!(is_reused, [false, false, true]);
     }
 }

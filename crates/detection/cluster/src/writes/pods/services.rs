@@ -14,7 +14,7 @@ use swimlet_client::{NAMESPACES_AT_ONCE, Owner, Pod, PodContext, Service};
 use swimlet_protocol::lock;
 use tokio::time::Instant;
 
-use super::lists::{SERVICES_PER_LIST, Snapshot, for_each_slice, list_services, slices_of};
+use super::lists::{Freshness, SERVICES_PER_LIST, for_each_slice, list_services, slices_of};
 use crate::connection::access::Access;
 use crate::connection::fault::Fault;
 use crate::connection::requests;
@@ -42,8 +42,8 @@ pub(super) struct Reads {
     /// One read can serve several Services.
     endpoints: Mutex<BTreeMap<Key, Read<Endpoints>>>,
     rollouts: Mutex<BTreeMap<Key, Read<Rollout>>>,
-    service_snapshot: Arc<Snapshot>,
-    slice_snapshot: Arc<Snapshot>,
+    service_freshness: Arc<Freshness>,
+    slice_freshness: Arc<Freshness>,
 }
 
 /// Returns the permissions for these reads. Without them, pods wait for their Node.
@@ -63,8 +63,8 @@ impl Reads {
             services: Mutex::default(),
             endpoints: Mutex::default(),
             rollouts: Mutex::default(),
-            service_snapshot: Arc::default(),
-            slice_snapshot: Arc::default(),
+            service_freshness: Arc::default(),
+            slice_freshness: Arc::default(),
         }
     }
 
@@ -143,8 +143,8 @@ impl Reads {
 
     fn services(&self, namespace: &str) -> Read<Vec<ServiceView>> {
         let (context, name) = (Arc::clone(&self.context), namespace.to_owned());
-        let snapshot = Arc::clone(&self.service_snapshot);
-        let read = async move { list_services(&context, &snapshot, &name).await };
+        let freshness = Arc::clone(&self.service_freshness);
+        let read = async move { list_services(&context, &freshness, &name).await };
         let mut reads = lock(&self.services);
         reads
             .entry(namespace.to_owned())
@@ -166,8 +166,8 @@ impl Reads {
             };
             let (context, services) =
                 (Arc::clone(&self.context), batch.iter().map(empty).collect());
-            let (snapshot, namespace) = (Arc::clone(&self.slice_snapshot), namespace.to_owned());
-            let read = share(read_endpoints(context, snapshot, namespace, services));
+            let (freshness, namespace) = (Arc::clone(&self.slice_freshness), namespace.to_owned());
+            let read = share(read_endpoints(context, freshness, namespace, services));
             reads.extend(batch.iter().map(|service| (key(service), read.clone())));
         }
         services
@@ -197,7 +197,7 @@ impl Reads {
 /// Adds their endpoints to the Services. One whose Node does not exist does not count.
 async fn read_endpoints(
     context: Arc<MarkContext>,
-    snapshot: Arc<Snapshot>,
+    freshness: Arc<Freshness>,
     namespace: String,
     mut services: BTreeMap<String, Service>,
 ) -> Result<Endpoints, Fault> {
@@ -212,7 +212,7 @@ async fn read_endpoints(
             service.add_slice(slice.kind(), hosts);
         }
     };
-    for_each_slice(&context, &snapshot, &namespace, &selector, add).await?;
+    for_each_slice(&context, &freshness, &namespace, &selector, add).await?;
     Ok(services
         .into_iter()
         .map(|(name, it)| (name, Arc::new(it)))
