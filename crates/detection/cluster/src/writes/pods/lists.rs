@@ -29,28 +29,48 @@ const REUSED_FOR: Duration = Duration::from_millis(200);
 /// How long none is reused after such a list has timed out. With an old etcd, the cache may not reach the version.
 const SUSPENDED_FOR: Duration = Duration::from_mins(1);
 
-/// When the latest consistent list of one resource began, and its resourceVersion.
+/// How new the next list of one resource must be.
 ///
-/// The next lists need only be as new as that. If each were consistent, the lists for a lost zone would spend most of
-/// their time waiting.
+/// It need only be as new as a recent consistent list. If each were consistent, the lists for a lost zone would spend
+/// most of their time waiting.
 #[derive(Debug, Default)]
-pub(crate) struct Freshness(Mutex<Option<(Instant, Option<String>)>>);
+pub(crate) struct Freshness(Mutex<Reuse>);
+
+#[derive(Debug, Default)]
+enum Reuse {
+    #[default]
+    Nothing,
+    /// The resourceVersion of the consistent list that began last.
+    Version {
+        began: Instant,
+        version: String,
+    },
+    Suspended {
+        until: Instant,
+    },
+}
 
 impl Freshness {
-    /// Keeps the later of this entry and the stored one.
-    fn record(&self, began: Instant, version: Option<String>) {
-        let mut latest = lock(&self.0);
-        *latest = latest.take().max(Some((began, version)));
+    fn record(&self, began: Instant, version: String) {
+        let mut reuse = lock(&self.0);
+        match *reuse {
+            Reuse::Version { began: latest, .. } if began < latest => {}
+            Reuse::Suspended { until } if began < until => {}
+            _ => *reuse = Reuse::Version { began, version },
+        }
     }
 
     fn suspend(&self, now: Instant) {
-        self.record(now + SUSPENDED_FOR, None);
+        let until = now + SUSPENDED_FOR;
+        *lock(&self.0) = Reuse::Suspended { until };
     }
 
     /// Returns the version, unless a consistent list is due.
     fn version(&self, now: Instant) -> Option<String> {
-        let (began, version) = lock(&self.0).clone()?;
-        version.filter(|version| now - began < REUSED_FOR && !version.is_empty())
+        let Reuse::Version { began, version } = &*lock(&self.0) else {
+            return None;
+        };
+        (now - *began < REUSED_FOR && !version.is_empty()).then(|| version.clone())
     }
 }
 
@@ -99,7 +119,7 @@ async fn for_each<T: DeserializeOwned>(
     let began = Instant::now();
     let Some(version) = freshness.version(began) else {
         let version = requests::for_each(&context.client, path, params, visit).await?;
-        freshness.record(began, Some(version));
+        freshness.record(began, version);
         return Ok(());
     };
     // With `Exact`, many servers would read the whole namespace from etcd.
@@ -122,7 +142,7 @@ mod tests {
         let version = |ms: u64| Some(ms.to_string());
         assert_eq!(freshness.version(at(0)), None);
         for began in [50, 0] {
-            freshness.record(at(began), version(began));
+            freshness.record(at(began), began.to_string());
         }
         let versions = [249, 250].map(|ms| freshness.version(at(ms)));
         assert_eq!(versions, [version(50), None]);
@@ -134,7 +154,7 @@ mod tests {
         freshness.suspend(start);
         let is_reused = [0, 59, 61].map(|seconds| {
             let now = start + Duration::from_secs(seconds);
-            freshness.record(now, Some("7".to_owned()));
+            freshness.record(now, "7".to_owned());
             freshness.version(now).is_some()
         });
         assert_eq!(is_reused, [false, false, true]);
