@@ -2,11 +2,12 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Context, bail};
 use swimlet_protocol::{Backoff, Identity};
 use swimlet_transport::{Credentials, Transport, enrol};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use crate::config::EnrolmentFiles;
@@ -14,6 +15,9 @@ use swimlet_member::{
     CertificateFile, Lifetimes, RETRY_DELAYS, Seed, look_up_seeds, read_seed_file,
 };
 use swimlet_process::random_seed;
+
+/// Refusals this soon after a renewal are of the old certificate. That also limits how often an agent enrols.
+const OLD_DIALS_END_WITHIN: Duration = Duration::from_secs(2);
 
 /// Gets and renews an agent's certificate.
 pub struct Enroller {
@@ -70,13 +74,18 @@ impl Enroller {
     /// Renews it whenever it is due, for ever; and at once when others refuse it over `transport`.
     pub async fn renew_forever(mut self, transport: Transport) {
         loop {
-            tokio::select! {
-                () = sleep(self.lifetimes.agent_check_interval) => {}
-                () = self.certificate.expired() => {}
-            }
-            self.disowned = transport.was_disowned();
+            self.disowned = tokio::select! {
+                () = sleep(self.lifetimes.agent_check_interval) => false,
+                () = self.certificate.expired() => false,
+                () = transport.disowned() => true,
+            };
             if self.disowned || self.certificate.is_due() {
                 self.renewed().await;
+                if let Err(error) = transport.reload().await {
+                    warn!(%error, "cannot load the new certificate yet; retrying");
+                }
+                sleep(OLD_DIALS_END_WITHIN).await;
+                let _ = timeout(Duration::ZERO, transport.disowned()).await;
             }
         }
     }

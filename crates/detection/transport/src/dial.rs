@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quinn::{Connection, ConnectionError, TransportErrorCode};
@@ -195,7 +194,7 @@ async fn handshake(
         .map_err(|error| DialError::Failed(error.to_string()))?;
     let failed = |error: ConnectionError| {
         if tls::is_revoked_by_aggregator(&error, &outcome) {
-            shared.certificate_revoked.store(true, Ordering::Relaxed);
+            shared.certificate_revoked.notify_one();
         }
         dial_error(error, &outcome)
     };

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
@@ -52,8 +52,8 @@ pub(crate) struct Shared {
     /// Syncs that wait for the owner's reply; bounded by `incoming_syncs`.
     pub(crate) replies: Mutex<BTreeMap<u64, oneshot::Sender<Vec<SyncPart>>>>,
     pub(crate) next_token: AtomicU64,
-    /// Whether an aggregator rejected our certificate because its Node was deleted.
-    pub(crate) certificate_revoked: AtomicBool,
+    /// Signals that an aggregator rejected our certificate because its Node was deleted.
+    pub(crate) certificate_revoked: tokio::sync::Notify,
     pub(crate) dropped_signs_of_life: DroppedSignsOfLife,
     pub(crate) cancel: CancellationToken,
     pub(crate) tasks: Tasks,

@@ -8,7 +8,7 @@ mod opaque;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -279,13 +279,10 @@ impl Transport {
         &self.shared.config.revocations
     }
 
-    /// Returns whether, since the last call, an aggregator rejected this member's certificate
-    /// because its Node was deleted. The member must then request a new one.
-    #[must_use]
-    pub fn was_disowned(&self) -> bool {
-        self.shared
-            .certificate_revoked
-            .swap(false, Ordering::Relaxed)
+    /// Returns once an aggregator has rejected this member's certificate since the last call, because its Node was
+    /// deleted. The member must then request a new one.
+    pub async fn disowned(&self) {
+        self.shared.certificate_revoked.notified().await;
     }
 
     /// Returns the record of the members whose signs of life the full event queue has dropped.
@@ -395,7 +392,7 @@ fn shared(config: Config, store: Store, events: mpsc::Sender<Event>) -> Result<S
         enrolling: Admission::for_validated(enrol::CONCURRENT_MAX, enrol::CONCURRENT_PER_IP_MAX),
         replies: Mutex::new(BTreeMap::new()),
         next_token: AtomicU64::new(1),
-        certificate_revoked: AtomicBool::new(false),
+        certificate_revoked: tokio::sync::Notify::new(),
         dropped_signs_of_life: DroppedSignsOfLife::default(),
         opaque: None,
         tasks: Tasks::new(cancel.clone()),

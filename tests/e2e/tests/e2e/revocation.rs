@@ -8,7 +8,7 @@ use swimlet_e2e::World;
 use swimlet_protocol::Role;
 use swimlet_rig::{Signal, eventually};
 
-/// An agent checks for a rejected certificate once a minute, and requests a new one within half a minute.
+/// An agent repeats its request for a certificate within half a minute.
 const DEADLINE: Duration = Duration::from_secs(180);
 const CLOSED: &str = "swimlet_transport_total{what=\"links_closed_revoked\"}";
 const SIGNED: &str = "swimlet_transport_total{what=\"enrolments_signed\"}";

@@ -537,3 +537,32 @@ async fn an_agent_replaces_an_expired_certificate_before_its_next_check() {
     cluster.tasks.set.shutdown().await;
     std::fs::remove_dir_all(&cluster.dir).unwrap();
 }
+
+/// The machine keeps its disk, so its agent starts with the certificate of the deleted Node.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_agent_replaces_a_refused_certificate_before_its_next_check() {
+    let mut cluster = Cluster::start("refused", 0).await;
+    cluster.agent_lifetimes.agent_check_interval = 2 * TIMEOUT;
+    let agent = identity(Role::Agent, 1);
+    cluster.add_node(agent.clone(), 1).await;
+    wait_until("the mesh converges", async || cluster.is_converged().await).await;
+    let (old, nodes) = (
+        cluster.certificate(&agent),
+        Api::<k8s_openapi::api::core::v1::Node>::all(cluster.admin.clone()),
+    );
+    let mut node = nodes.get(agent.name.as_str()).await.unwrap();
+    nodes
+        .delete(agent.name.as_str(), &Default::default())
+        .await
+        .unwrap();
+    (node.metadata.uid, node.metadata.resource_version) = (None, None);
+    nodes.create(&PostParams::default(), &node).await.unwrap();
+    // After a boot, the kubelet gets a token that names the new Node.
+    cluster
+        .mount_token(agent.name.as_str(), 2, &cluster.dir_of(&agent))
+        .await;
+    let transport = cluster.members.last().unwrap().2.clone();
+    let has_rejoined = async || cluster.certificate(&agent) != old && transport.links() > 0;
+    wait_until("the agent has links with a new certificate", has_rejoined).await;
+    cluster.tasks.set.shutdown().await;
+}

@@ -87,9 +87,15 @@ async fn a_deleted_nodes_certificate_is_refused_by_all() {
     // Only a rejection by an aggregator makes it request a new certificate.
     let rejected = dial_error(&mut deleted, &peer).await;
     assert!(matches!(rejected, DialError::TurnedAway(_)), "{rejected}");
-    assert!(!deleted.transport.was_disowned());
+    let transport = deleted.transport.clone();
+    let was_disowned = async || {
+        tokio::time::timeout(Duration::ZERO, transport.disowned())
+            .await
+            .is_ok()
+    };
+    assert!(!was_disowned().await);
     dial_error(&mut deleted, &hub).await;
-    assert!(deleted.transport.was_disowned() && !deleted.transport.was_disowned());
+    assert!(was_disowned().await && !was_disowned().await);
     hub.wait(|event| match event {
         Event::Refused { reason, .. } => {
             assert_eq!(reason, RefusedReason::Certificate(refused.clone()));
