@@ -83,7 +83,11 @@ async fn connection(mut stream: TcpStream, router: Router) {
             Ok(()) => {}
             Err(error) if error.is_parse_too_large() => count("head_too_large"),
             Err(error) if error.is_parse() => count("malformed"),
-            Err(error) if error.is_timeout() => return count("timeout"),
+            Err(error) if error.is_timeout() => {
+                // No response is waiting. A reset would end `kubectl port-forward`, and browsers open spare connections.
+                let _ = socket2::SockRef::from(&stream).set_linger(None);
+                return count("timeout");
+            }
             Err(_) => return,
         }
         // Closing discards what is unsent, so the client closes first.

@@ -107,14 +107,11 @@ async fn a_malformed_request_is_counted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_client_and_an_unfinished_head_time_out() {
+async fn a_silent_client_and_an_unfinished_head_time_out_without_a_reset() {
     let counted = refusals(|client| {
         let streams = ["", UNFINISHED].map(|text| client.send(1, text));
         client.advance(HEAD_TIMEOUT * 2);
-        assert_eq!(
-            streams.map(read),
-            [const { Err(ErrorKind::ConnectionReset) }; 2]
-        );
+        assert_eq!(streams.map(read), [const { Ok(String::new()) }; 2]);
     });
     assert_eq!(counted.await, [r#"{reason="timeout"} 2"#]);
 }
