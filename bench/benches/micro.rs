@@ -233,6 +233,7 @@ fn node(index: u64) -> NodeSeen {
         hold: false,
         cordoned: false,
         deleting: false,
+        reclaimed: false,
         lifecycle: Vec::new(),
         agentless: false,
     }

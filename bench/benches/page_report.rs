@@ -30,6 +30,12 @@ async fn main() {
         brief[key] = json!(value);
     }
     zone_lost["episodes"] = json!([episode(&lost, "Node marked"), brief]);
+    zone_lost["episodes"][0]["cost"] = json!(
+        "no endpoint elsewhere for shop/db; 16650 pods left early, 20 waited (1 as a last endpoint, 19 stateful)"
+    );
+    zone_lost["episodes"][1]["cost"] = json!("10 pods left early");
+    zone_lost["accounts"][name(1)]["cost"] =
+        json!({ "lost_services": 1, "lost_service_names": ["shop/db"] });
     let leader = Leader::start("zone-lost", zone_lost).await;
     let dashboard = leader.dashboard(&product::program());
     let mut browser = Browser::start(leader.folder.path());

@@ -175,14 +175,38 @@ async fn setting(world: &World, key: &str) -> String {
 
 async fn the_history_outlives_a_rollback_but_not_an_uninstall(world: &World) {
     let incidents = world.wait_incidents_stored().await;
-    assert!(!incidents.is_empty());
+    assert!(incidents.iter().any(|it| it["cost"].is_object()));
     let helm = async |verb| {
         world
             .helm(Release::current(), &[verb, "swimlet", "-n", NAMESPACE])
             .await
     };
     helm("rollback").await;
-    assert_eq!(world.stored_incidents().await.unwrap(), Some(incidents));
+    // The former release drops the fields that it does not know when it next writes.
+    let has_them = eventually(
+        5 * SOON,
+        "the former leader to serve the history",
+        async || {
+            let output = world
+                .plugin(&["history", "-o", "json"])
+                .await
+                .output()
+                .await?;
+            let served: Value = serde_json::from_slice(&output.stdout)?;
+            let is_former =
+                served["warnings"] == json!([]) && !served.to_string().contains("left_early");
+            Ok(is_former
+                .then(|| served["incidents"].as_array().cloned())
+                .flatten())
+        },
+    );
+    let served = has_them.await.unwrap();
+    assert_eq!(served.len(), incidents.len());
+    for (served, stored) in served.iter().zip(&incidents) {
+        for field in ["node", "began_ms", "marked_ms", "pods_left_ms", "cause"] {
+            assert_eq!(served[field], stored[field], "{field}");
+        }
+    }
     helm("uninstall").await;
     let deleted = eventually(SOON, "the history to be deleted", async || {
         Ok(world.stored_incidents().await?.is_none().then_some(()))

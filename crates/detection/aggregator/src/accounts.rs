@@ -4,14 +4,19 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use swimlet_api::v1::account::{self as v1, Marked};
+use swimlet_api::v1::cost::Cost;
 use swimlet_api::v1::history::Incident;
 use swimlet_judge::{
-    Account, Awaits, Cause, Done, Health, Judge, ReadyStatus, Rule, Standing, Verdict,
+    Account, Awaits, Cause, Done, Health, Judge, NodeSeen, Plan, ReadyStatus, Rule, Standing,
+    Verdict,
 };
 use swimlet_protocol::Moment;
 
 use crate::incidents::{Current, Recorder};
 use crate::units::ms;
+
+/// A kubelet that has reverted a mark starts the agent within this time.
+const JUST_BACK_FOR: Duration = Duration::from_secs(10);
 
 /// The two sources of everything that is told about a node, at one moment.
 #[derive(Clone, Copy)]
@@ -23,11 +28,14 @@ pub(crate) struct Accounts<'a> {
     pub(crate) wall: Timestamp,
 }
 
-/// A node's account, and the start of its failure.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A node's account, and what the record adds to it.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Dated {
     pub(crate) account: Account,
     pub(crate) since: Option<Since>,
+    pub(crate) cost: Option<Box<Cost>>,
+    /// Whether the record shows that a pod has left.
+    pub(crate) has_marked_pod: bool,
 }
 
 /// A time as its source has it, so that it does not change from one reading to the next.
@@ -60,20 +68,37 @@ impl<'a> Accounts<'a> {
             (account.health, account.verdict),
             (Health::Up, Verdict::Alive) | (Health::Impaired, Verdict::MeshCutOff)
         );
-        let current = self.incident(standing).filter(|current| {
-            // A kubelet reverts the mark some seconds after its host's return.
-            current.incident.open
-                && (marked(account.done) == Marked::Node || (current.is_away && !answers))
+        let mut open = self
+            .incident(standing)
+            .filter(|current| current.incident.open);
+        if (open.take_if(|current| self.is_just_back(standing, current.incident))).is_some() {
+            (account.health, account.verdict) = (Health::Impaired, Verdict::AgentMissing);
+            (account.awaits, account.cause, account.until) = (Awaits::Nothing, None, None);
+        }
+        // A kubelet reverts the mark some seconds after its host's return.
+        let current = open.filter(|current| {
+            marked(account.done) == Marked::Node || (current.is_away && !answers)
         });
         let Some(Current { incident, .. }) = current else {
             let since = self.marked_at(standing).or(account.began.map(Since::Seen));
-            return Dated { account, since };
+            return Dated {
+                account,
+                since,
+                cost: None,
+                has_marked_pod: false,
+            };
         };
         if account.health != Health::Down {
             (account.health, account.awaits) = (Health::Down, Awaits::Evidence);
         }
         account.verdict = verdict(incident).unwrap_or(account.verdict);
         account.cause = cause(incident).or(account.cause);
+        // A new process cannot tell whether a cordon preceded the failure.
+        let plan = self
+            .judge
+            .node(&standing.node.name)
+            .and_then(NodeSeen::plan);
+        account.plan = plan.filter(|_| incident.planned);
         if account.done == Done::Nothing {
             account.done = match (
                 incident.enforced,
@@ -89,7 +114,19 @@ impl<'a> Accounts<'a> {
         Dated {
             account,
             since: Some(Since::Stored(unix(incident.began_ms))),
+            cost: incident.cost.clone().map(Box::new),
+            has_marked_pod: incident.pods_left_ms.is_some(),
         }
+    }
+
+    /// Whether the kubelet has just reverted this incident's mark. The judge then only lacks the agent's answer.
+    fn is_just_back(&self, standing: &Standing, incident: &Incident) -> bool {
+        let was_marked = incident.kubernetes_ms.is_some()
+            || (incident.enforced && incident.node_marked_ms.is_some());
+        was_marked
+            && (standing.account.done, standing.account.awaits) == (Done::Nothing, Awaits::Evidence)
+            && (self.judge.heard_from_kubelet(&standing.node.name))
+                .is_some_and(|at| self.now.since(at) < JUST_BACK_FOR)
     }
 
     /// Dates a Node that was Unknown before the record began.
@@ -129,6 +166,9 @@ impl Dated {
             verdict: account.verdict.to_string(),
             cause: account.cause.map_or("", Cause::as_str).to_owned(),
             for_ms: self.since.map(|since| ms(since.age(now, wall))),
+            plan: account.plan.map_or("", Plan::as_str).to_owned(),
+            cost: self.cost.as_deref().cloned(),
+            cost_summary: self.cost.as_deref().map(Cost::describe),
             marked: marked(account.done),
             awaits: awaits.to_owned(),
             awaits_ms: account.until.map(|until| ms(until.since(now))),
@@ -136,6 +176,9 @@ impl Dated {
                 Awaits::Nothing => String::new(),
                 Awaits::Write if account.done == Done::Replicas => {
                     format!("its pods are being marked, and then its Node; {next}")
+                }
+                _ if account.done == Done::Replicas && !self.has_marked_pod => {
+                    format!("no pod is marked so far; {next}")
                 }
                 _ => format!("{}; {next}", done(account.done)),
             },

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use swimlet_api::v1::cost::Cost;
 use swimlet_api::v1::history::Incident;
 use swimlet_api::v1::live::Episode;
 
@@ -17,12 +18,21 @@ pub(crate) fn of<'a>(incidents: impl Iterator<Item = Current<'a>>, wall_ms: u64)
     let mut incidents = Vec::from_iter(incidents);
     incidents.sort_by_key(|current| Reverse(current.incident.began_ms));
     let mut episodes: Vec<Episode> = Vec::new();
-    for Current { incident, is_away } in incidents {
+    let mut costs: Vec<Cost> = Vec::new();
+    for Current {
+        incident, is_away, ..
+    } in incidents
+    {
         let age_ms = wall_ms.saturating_sub(incident.began_ms);
         let new = Episode {
             verdict: incident.verdict.clone(),
             rule: incident.rule.clone(),
-            cause: incident.describe_cause().to_owned(),
+            cause: match incident.describe_cause() {
+                cause if incident.planned && !cause.starts_with("planned") => {
+                    format!("planned, {cause}")
+                }
+                cause => cause.to_owned(),
+            },
             outcome: Some(steps(incident).to_owned()),
             last_ms_ago: age_ms,
             ..Episode::default()
@@ -36,8 +46,12 @@ pub(crate) fn of<'a>(incidents: impl Iterator<Item = Current<'a>>, wall_ms: u64)
         if index == EPISODES_MAX {
             continue;
         }
+        let cost = incident.cost.clone().unwrap_or_default();
         if index == episodes.len() {
             episodes.push(new);
+            costs.push(cost);
+        } else {
+            costs[index].merge(&cost);
         }
         let episode = &mut episodes[index];
         episode.first_ms_ago = age_ms;
@@ -48,6 +62,9 @@ pub(crate) fn of<'a>(incidents: impl Iterator<Item = Current<'a>>, wall_ms: u64)
         if episode.names.len() < NAMES_MAX {
             episode.names.push(incident.node.clone());
         }
+    }
+    for (episode, cost) in episodes.iter_mut().zip(costs) {
+        episode.cost = (cost != Cost::default()).then(|| cost.describe());
     }
     episodes
 }

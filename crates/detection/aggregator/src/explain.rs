@@ -398,7 +398,9 @@ fn flags(explanation: &Explanation) -> Vec<String> {
     let seen = &explanation.seen;
     let flags = [
         (seen.hold, "swimlet.dev/hold"),
+        (seen.cordoned, "cordoned"),
         (seen.deleting, "being removed"),
+        (seen.reclaimed, "reclaimed by its cloud"),
         (seen.agentless, "marked as having no agent"),
     ];
     let lifecycle = seen.lifecycle.iter().map(|mark| mark.as_str());
@@ -437,7 +439,7 @@ const fn describe_outcome(outcome: WriteOutcome) -> &'static str {
     match outcome {
         WriteOutcome::Written => "written",
         WriteOutcome::WouldWrite => "observe mode: not written",
-        WriteOutcome::PodsOnly => "first step: pods are marked before the Node",
+        WriteOutcome::PodsOnly => "first step: its replicas may be marked",
         WriteOutcome::WouldMarkPods => "observe mode: pods would be marked before the Node",
         WriteOutcome::Superseded => "not written: the Node, its Lease or its policy had changed",
         WriteOutcome::Withdrawn => "not written: withdrawn before its patch was sent",

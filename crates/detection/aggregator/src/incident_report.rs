@@ -1,18 +1,22 @@
 //! What the judge task reports to the recorder.
 
-use swimlet_cluster::KubeClientHandle;
+use swimlet_cluster::{KubeClientHandle, PodChange};
 use swimlet_judge::{
-    Cause, Decision, IN_TREE_REASON, Judge, Lifecycle, NODES_MAX, NodeRef, NodeSeen, Port, Profile,
+    Cause, Decision, IN_TREE_REASON, Judge, NODES_MAX, NodeRef, NodeSeen, Plan, Port, Profile,
     ReadyStatus, RequestStatus, Rule, Verdict, WriteOutcome,
 };
-use swimlet_protocol::{Moment, Zone};
+use swimlet_protocol::{Moment, NodeName, Zone};
 
 /// The marks since the last report, and the state of some nodes.
 #[derive(Default)]
 pub(crate) struct Report {
     pub(crate) marks: Vec<(Mark, Onset)>,
-    /// Each node whose pods were patched, when, and whether they are Ready now.
-    pub(crate) pods: Vec<(NodeRef, Moment, bool)>,
+    /// The node, the time and the kind of each patch of a pod.
+    pub(crate) pods: Vec<(NodeRef, Moment, PodChange)>,
+    /// The reason of each hold, and of the pause, which has no node.
+    pub(crate) restrictions: Vec<(Option<NodeName>, String)>,
+    /// When the previous leader last renewed its Lease, as Unix time; 0 if that is not known.
+    pub(crate) led_until_ms: u64,
     /// Marks beyond one for every possible Node. They count as incidents with no known outcome.
     pub(crate) dropped: u64,
     /// `None` for a Node that was deleted.
@@ -44,7 +48,9 @@ pub(crate) struct Onset {
     pub(crate) boot_id: String,
     pub(crate) rule: Option<Rule>,
     pub(crate) cause: Option<Cause>,
-    pub(crate) is_planned: bool,
+    pub(crate) plan: Option<Plan>,
+    /// Whether its pods wait for a drain.
+    pub(crate) was_draining: bool,
 }
 
 /// The state of a node with an open incident.
@@ -82,12 +88,18 @@ impl Report {
         }
         if self.marks.len() < NODES_MAX {
             let seen = judge.node(&mark.node.name);
-            let standing = judge.standing(&mark.node.name);
+            let account = judge
+                .standing(&mark.node.name)
+                .map(|standing| standing.account);
+            let plan = account.and_then(|account| account.plan);
             let onset = Onset {
                 boot_id: kube.boot_id(&mark.node).unwrap_or_default(),
                 rule,
-                cause: standing.and_then(|standing| standing.account.cause),
-                is_planned: seen.is_some_and(|seen| is_planned(seen, kube)),
+                cause: account.and_then(|account| account.cause),
+                plan,
+                was_draining: plan
+                    .and(seen)
+                    .is_some_and(|seen| seen.cordoned || seen.deleting),
             };
             self.marks.push((mark, onset));
         } else {
@@ -171,12 +183,6 @@ impl Sample {
             zone: state.seen.zone,
         })
     }
-}
-
-/// Whether someone has prepared the node for an outage. A kubelet announces an unplanned shutdown too.
-pub(crate) fn is_planned(node: &NodeSeen, kube: &KubeClientHandle) -> bool {
-    let is_work = |condition| condition != &Lifecycle::GracefulNodeShutdownInProgress;
-    node.hold || node.deleting || node.lifecycle.iter().any(is_work) || kube.is_cordoned(&node.node)
 }
 
 fn is_unknown(node: &NodeSeen) -> bool {

@@ -4,6 +4,8 @@
 //! The judge task only queues its marks and answers a bounded query, so a slow or failing record
 //! cannot delay a mark. Nothing flows back to the judge.
 
+mod cost;
+mod periods;
 mod recorder;
 mod retention;
 mod store;
@@ -18,13 +20,13 @@ use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::{Api, Client};
 use swimlet_api::v1::history::CONFIG_MAP;
-use swimlet_cluster::{KubeClientHandle, timed};
+use swimlet_cluster::{KubeClientHandle, pause_parts, timed};
 use swimlet_judge::{ApiHealth, LEASE_DURATION_DEFAULT, Regime, WatchHealth};
 use swimlet_process::{Clock, catalogue};
 use swimlet_protocol::{Moment, lock};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
-use tracing::warn;
+use tracing::{debug, warn};
 
 use crate::query::{self, JudgeQuery};
 use recorder::News;
@@ -34,6 +36,8 @@ pub(crate) use store::Store;
 /// The pause between two steps of each loop, and so the precision of a return's time.
 const TICK: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// The nodes whose cost is read in one step, one after the other. A third of 5,000 nodes takes a few minutes.
+const COSTS_PER_TICK: usize = 10;
 
 pub(crate) struct Task {
     pub(crate) recorder: Arc<Mutex<Recorder>>,
@@ -52,6 +56,7 @@ impl Task {
         tokio::join!(
             self.repeat(|| self.follow_judge()),
             self.repeat(|| self.read_lease()),
+            self.repeat(|| self.read_costs()),
             self.repeat(|| self.sync(|recorder, now| recorder.sync_is_due(now))),
         );
     }
@@ -87,9 +92,38 @@ impl Task {
         let query = |reply| JudgeQuery::Incidents(nodes, reply);
         if let Some(mut report) = query::send(&self.queries, query).await {
             let at = |instant: Instant| self.clock.now().before(instant.elapsed());
-            report.pods = pods.map(|it| (it.node, at(it.at), it.are_ready)).collect();
+            report.pods = pods.map(|it| (it.node, at(it.at), it.change)).collect();
+            let pause = self
+                .kube
+                .pause()
+                .map(|value| (None, pause_parts(&value).1.to_owned()));
+            let holds = self
+                .kube
+                .holds()
+                .into_iter()
+                .map(|(node, hold)| (Some(node), hold.reason));
+            report.restrictions = pause.into_iter().chain(holds).collect();
+            let renewal = self.kube.renewal_before_election();
+            report.led_until_ms = renewal
+                .and_then(|at| at.as_millisecond().try_into().ok())
+                .unwrap_or(0);
             let wall_ms = Timestamp::now().as_millisecond().try_into().unwrap_or(0);
             lock(&self.recorder).handle_report(self.clock.now(), wall_ms, report);
+        }
+    }
+
+    /// Marks come first, so this reads nothing while the pod controller has new orders.
+    async fn read_costs(&self) {
+        let (due, failed) = lock(&self.recorder).costs_to_read(self.clock.now(), COSTS_PER_TICK);
+        for failure in due {
+            if self.kube.is_marking_pods() {
+                return;
+            }
+            let (node, read) = (&failure.node, self.kube.read_cost(&failure, &failed).await);
+            let cost = read.inspect_err(
+                |error| debug!(%node, %error, "cannot read the cost of a failure; retrying"),
+            );
+            lock(&self.recorder).handle_cost(self.clock.now(), node, cost.ok());
         }
     }
 

@@ -259,10 +259,10 @@ impl JudgeTask {
             (seen.ready.as_ref()).is_some_and(|ready| ready.status != ReadyStatus::Unknown)
                 && judge.unreported_for(&seen.node.name) >= Some(UNREPORTED_AFTER)
         });
-        let findings = (unreported.map(|seen| (&seen.node.name, "unreported")))
-            .chain(pods_pending.iter().map(|node| (&node.name, "pods_pending")))
-            .chain(self.marks.overdue(now).map(|name| (name, "not_reverted")));
-        (problems.findings).extend(findings.map(|(name, finding)| (name.clone(), finding)));
+        (problems.findings).extend(unreported.map(|seen| (seen.node.name.clone(), "unreported")));
+        let pods_pending = pods_pending.iter().map(|node| (&node.name, "pods_pending"));
+        let not_reverted = self.marks.overdue(now).map(|name| (name, "not_reverted"));
+        problems.add_unless_excused(pods_pending.chain(not_reverted));
         problems.export();
     }
 

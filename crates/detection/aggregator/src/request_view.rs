@@ -191,7 +191,7 @@ mod tests {
                 since: Moment::ORIGIN,
                 suspected: false,
                 accusers: 0,
-                in_maintenance: false,
+                is_held: false,
                 heard: None,
                 summary: String::new(),
                 ..crate::suspect::tests::explained("", Verdict::Alive).standing

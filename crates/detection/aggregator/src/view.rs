@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use swimlet_cluster::{KubeClientHandle, KubeClientStats, RegimeReport};
 use swimlet_judge::{
-    Brake, Brakes, Judge, LEASE_DURATION_DEFAULT, Mode, NodeRef, NodeSeen, Notice, Profile,
-    ReadyStatus, Regime, Rule, Silences, Standing, Verdict,
+    Brake, Brakes, Health, Judge, LEASE_DURATION_DEFAULT, Mode, NodeRef, NodeSeen, Notice, Profile,
+    ReadyStatus, Regime, RequestStatus, Rule, Silences, Standing, Verdict,
 };
 use swimlet_process::catalogue;
 use swimlet_protocol::{ADDRESSES_MAX, Moment, NodeName};
@@ -83,8 +83,8 @@ pub(super) fn summary(aggregator: &Aggregator, now: Moment) -> Summary {
         *summary.nodes.by_verdict.entry(verdict).or_default() += 1;
         match standing.verdict {
             Verdict::Alive => {
-                summary.nodes.suspected += u64::from(standing.suspected);
-                alive.insert(standing.node.name, standing.suspected);
+                summary.nodes.suspected += u64::from(is_suspect(&standing));
+                alive.insert(standing.node.name.clone(), is_suspect(&standing));
             }
             Verdict::Unmonitored | Verdict::AgentMissing | Verdict::Left => {
                 without_agent.insert(standing.node.name);
@@ -121,6 +121,17 @@ pub(super) fn summary(aggregator: &Aggregator, now: Moment) -> Summary {
     summary
 }
 
+pub(super) fn holds(kube: &KubeClientHandle) -> v1::Holds {
+    let holds = kube.holds();
+    let first = holds.iter().take(NAMES_MAX);
+    v1::Holds {
+        first: first
+            .map(|(node, hold)| (node.to_string(), hold.to_string()))
+            .collect(),
+        nodes: holds.len(),
+    }
+}
+
 /// Counts the Nodes whose kubelet was reached on at least one of its ports.
 pub(super) fn kubelets(summary: &Summary, reached: &BTreeSet<SocketAddr>) -> v1::Kubelets {
     let mut kubelets = v1::Kubelets::default();
@@ -152,10 +163,24 @@ pub(super) fn standing(accounts: Accounts<'_>, standing: Standing) -> v1::Standi
     let Accounts { judge, now, .. } = accounts;
     let request = request_view::latest(judge, &standing.node.name);
     let proof = judge.proof_status(&standing.node.name);
+    let ready = judge
+        .node(&standing.node.name)
+        .and_then(|seen| seen.ready.as_ref());
+    let mut heartbeat_request = request_view::request(request, now);
+    if let (RequestStatus::Answered { echoed, .. }, Some(began)) = (request, standing.account.began)
+        && echoed <= began
+    {
+        heartbeat_request
+            .summary
+            .insert_str(0, "before this failure, ");
+    }
     v1::Standing {
+        ready: ready
+            .map_or("", |ready| crate::explain::status(ready.status))
+            .to_owned(),
         account: accounts.report(&standing),
         keep_lease: proof_view::needs_lease(standing.verdict, proof, request),
-        heartbeat_request: Some(request_view::request(request, now)),
+        heartbeat_request: Some(heartbeat_request),
         name: standing.node.name.to_string(),
         uid: standing.node.uid.to_string(),
         verdict: standing.verdict.to_string(),
@@ -202,7 +227,12 @@ const fn breaker_states(brakes: &Brakes) -> [(Brake, bool); 4] {
     ]
 }
 
-/// Returns the `verdict` label under which a node is counted. During maintenance an advisory
+/// A failing kubelet whose agent answers has no open case.
+fn is_suspect(standing: &Standing) -> bool {
+    standing.suspected || standing.account.health == Health::Suspect
+}
+
+/// Returns the `verdict` label under which a node is counted. With a hold or a plan, an advisory
 /// verdict counts as `InMaintenance`, so that it fires no alert. Marks and marks suppressed by a
 /// circuit breaker count as usual.
 pub(super) fn verdict_label(standing: &Standing) -> &'static str {
@@ -211,9 +241,9 @@ pub(super) fn verdict_label(standing: &Standing) -> &'static str {
         Verdict::Withheld => standing.rule == Rule::Hold,
         _ => false,
     };
-    if is_advisory && standing.in_maintenance {
+    if is_advisory && (standing.is_held || standing.account.plan.is_some()) {
         catalogue::IN_MAINTENANCE
-    } else if standing.verdict == Verdict::Alive && standing.suspected {
+    } else if standing.verdict == Verdict::Alive && is_suspect(standing) {
         catalogue::SUSPECT
     } else {
         standing.verdict.as_str()
@@ -242,7 +272,14 @@ pub(crate) fn export_verdicts(judge: &Judge) {
         metrics::gauge!(catalogue::NODES, "verdict" => name).set(f64::from(count));
     }
     for (brake, on) in breaker_states(&judge.brakes()) {
-        metrics::gauge!(catalogue::BRAKE, "brake" => brake.as_str()).set(f64::from(u8::from(on)));
+        let set =
+            |gauge, value| metrics::gauge!(gauge, "brake" => brake.as_str()).set(f64::from(value));
+        // In this order, no scrape finds a planned breaker without its excuse.
+        if judge.is_planned(brake) {
+            set(catalogue::BRAKE_PLANNED, true);
+        }
+        set(catalogue::BRAKE, on);
+        set(catalogue::BRAKE_PLANNED, judge.is_planned(brake));
     }
 }
 
@@ -402,7 +439,7 @@ mod tests {
 
     #[test]
     fn maintenance_hides_only_advisory_verdicts() {
-        let counted = |verdict, rule, in_maintenance| {
+        let counted = |verdict, rule, is_held| {
             let standing = Standing {
                 node: NodeRef {
                     name: "a".parse().unwrap(),
@@ -414,7 +451,7 @@ mod tests {
                 since: Moment::ORIGIN,
                 suspected: false,
                 accusers: 0,
-                in_maintenance,
+                is_held,
                 heard: None,
                 summary: String::new(),
                 ..crate::suspect::tests::explained("", Verdict::Alive).standing

@@ -32,6 +32,7 @@ pub(crate) fn fresh() -> NodeSeen {
         hold: false,
         cordoned: false,
         deleting: false,
+        reclaimed: false,
         lifecycle: Vec::new(),
         agentless: false,
     }

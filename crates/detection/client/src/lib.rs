@@ -34,10 +34,10 @@ pub use limits::{
     WRITES_AT_ONCE,
 };
 pub use pods::{
-    Action as PodAction, AlsoRead, Answer as PodAnswer, CallId, Change as PodChange, LiveNode,
-    MarkReason, NODE_READ_AGE_MAX, Now as PodsNow, Obstacle, Owner, PassEnd, PassOutcome, Pod,
-    PodContext, PodController, PodFacts, PodName, PodSource, Readiness, Refusal, Service, Should,
-    Situation, SliceKind, Traits, decide as decide_pod,
+    Action as PodAction, AlsoRead, Answer as PodAnswer, CallId, Change as PodChange, Cost,
+    LiveNode, MarkReason, NODE_READ_AGE_MAX, Now as PodsNow, Obstacle, Owner, PassEnd, PassOutcome,
+    Pod, PodContext, PodController, PodFacts, PodName, PodSource, Readiness, Refusal, Service,
+    Should, Situation, SliceKind, Traits, decide as decide_pod,
 };
 pub use regime::{
     Action as RegimeAction, Controller, Detection, ECHO_OVERDUE_AFTER, FLAGS_ARE_CURRENT,

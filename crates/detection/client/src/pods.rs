@@ -11,8 +11,10 @@
 //! | `pass.rs` | the reads of one pass |
 //! | `patches.rs` | the patches in flight, and their budgets |
 //! | `calls.rs` | the interface to the driver |
+//! | `cost.rs` | what a failure costs, for the record of incidents |
 
 mod calls;
+mod cost;
 mod pass;
 mod patches;
 mod rule;
@@ -27,6 +29,7 @@ pub use self::calls::{
     Action, AlsoRead, Answer, CallId, Change, LiveNode, PassEnd, PassOutcome, Pod, PodName,
     PodSource, Refusal,
 };
+pub use self::cost::Cost;
 pub use self::pass::NODE_READ_AGE_MAX;
 use self::pass::Pass;
 use self::patches::Patches;
@@ -262,6 +265,16 @@ impl PodController {
     #[must_use]
     pub fn is_marking(&self, name: &NodeRef) -> bool {
         self.nodes.get(name).is_some_and(|node| node.order.marks())
+    }
+
+    /// Returns whether the first pass for any order is under way.
+    #[must_use]
+    pub fn has_new_orders(&self) -> bool {
+        let mut nodes = self
+            .passes
+            .iter()
+            .filter_map(|pass| self.nodes.get(&pass.node));
+        nodes.any(|node| node.next <= Next::Order)
     }
 
     /// Returns what a live check must read besides the Node.

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::pause::KnownPause;
-pub use self::pause::pause_value;
+pub use self::pause::{pause_parts, pause_value};
 pub use self::standalone::run_for_leader;
 use crate::connection::fault::{self, Fault};
 use crate::tasks::clock::Clock;
@@ -99,6 +99,8 @@ pub(crate) struct ElectionStatus {
     pub(crate) api: watch::Sender<Option<ApiHealth>>,
     /// The latest failed call, until a candidate writes the Lease.
     pub(crate) error: watch::Sender<Option<String>>,
+    /// The Lease's last renewal before this process last acquired it.
+    pub(crate) earlier_renewal: watch::Sender<Option<Timestamp>>,
     /// Whether the Lease's resourceVersion is lower than an earlier one.
     pub(crate) is_rolled_back: watch::Sender<bool>,
 }
@@ -271,6 +273,13 @@ impl Candidate {
         self.publish_error(action, &result);
         if let Ok(lease) = &result {
             self.compare_version(lease);
+            if action == Action::Acquire {
+                let spec = self.base.as_ref().and_then(|base| base.spec.as_ref());
+                let renewal = spec.and_then(|spec| spec.renew_time.as_ref());
+                self.status
+                    .earlier_renewal
+                    .send_replace(renewal.map(|time| time.0));
+            }
         }
         self.seen(action, result)
     }

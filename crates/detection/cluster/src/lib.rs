@@ -49,7 +49,7 @@ pub use connection::kubeconfig::{
 };
 pub use connection::login::{Audience, Login, PluginError};
 pub use election::{ElectionConfig, Leadership, PAUSE_ANNOTATION, pause_annotation};
-pub use election::{Timing, pause_value, run_for_leader};
+pub use election::{Timing, pause_parts, pause_value, run_for_leader};
 #[cfg(feature = "test-hooks")]
 pub use fuzzing::answer as fuzz_answer;
 pub use heartbeats::HeartbeatRequests;
@@ -67,7 +67,7 @@ pub use objects::pools::PoolSummary;
 pub use objects::service::Service as ServiceView;
 #[cfg(feature = "test-hooks")]
 pub use swimlet_client::Deadlines;
-pub use swimlet_client::{NODES_AT_ONCE, Refusal};
+pub use swimlet_client::{Cost, Detection, MarkReason, NODES_AT_ONCE, PodChange, Refusal};
 pub use swimlet_judge::{Mode, SPARED_FOR, WAITING_POD_DELAY};
 pub use swimlet_protocol::Backoff;
 pub use tasks::KubeClientStats;
@@ -83,6 +83,7 @@ pub use writes::pod_network::{PodNetwork, Problem as PodNetworkProblem};
 pub use writes::pods::changes::PodsChanged;
 pub use writes::pods::manual::{Outcome as ManualOutcome, UnknownNode, unknown_nodes};
 pub use writes::pods::services::needed_permissions as workload_permissions;
+pub use writes::pods::survey::Failure;
 pub use writes::seeds::{SEEDS as SEEDS_KEY, publish as publish_seeds};
 
 /// The field manager name of swimlet's patches in `managedFields`.

@@ -208,6 +208,7 @@ impl KubeClient {
         KubeClientHandle {
             store: Arc::clone(&context.store),
             pods: Arc::clone(&marking.pods),
+            survey: Arc::new(pods::survey::Survey::new(marking)),
             connections: context.clients.generation.clone(),
             recorder,
             election: status.clone(),

@@ -373,6 +373,8 @@ pub(crate) const PEER_VIEW_FRESH: Duration = Duration::from_secs(12);
 
 // ---- flap damping, reverts and refuted reports ---------------------------------
 
+/// How long a host that has returned may take to start its agent, which may have to enrol first.
+pub(crate) const AGENT_STARTS_WITHIN: Duration = Duration::from_mins(2);
 /// The window in which flap damping counts a node's episodes.
 pub(crate) const DAMPING_WINDOW: Duration = Duration::from_secs(30 * 60);
 /// The episode within the damping window from which each one doubles the failure threshold.

@@ -52,7 +52,7 @@ use crate::interface::config::Config;
 use crate::interface::input::SeenShare;
 use crate::interface::node::NodeSeen;
 use crate::interface::outbox::Outbox;
-use crate::interface::output::{Brakes, Notice, Output};
+use crate::interface::output::{Brake, Brakes, Notice, Output};
 use crate::interface::request::{RequestStats, RequestStatus};
 use crate::interface::silences::Silences;
 use crate::interface::standing::{Standing, Stats};
@@ -89,6 +89,7 @@ use crate::rules::waits::{self, Wait};
 ///     hold: false,
 ///     cordoned: false,
 ///     deleting: false,
+///     reclaimed: false,
 ///     lifecycle: Vec::new(),
 ///     agentless: false,
 /// }));
@@ -278,6 +279,12 @@ impl Judge {
     #[must_use]
     pub fn brakes(&self) -> Brakes {
         self.breakers.status(&self.census)
+    }
+
+    /// Returns whether the circuit breaker has tripped only because of planned work.
+    #[must_use]
+    pub fn is_planned(&self, brake: Brake) -> bool {
+        self.breakers.is_planned(brake)
     }
 
     /// Returns whether this aggregator may run for leader. It may not while it sees no majority and

@@ -78,7 +78,9 @@ pub use interface::input::{
     WriteOutcome,
 };
 pub use interface::mode::Mode;
-pub use interface::node::{Lifecycle, NodeRef, NodeSeen, NodeUid, ReadyCondition, ReadyStatus};
+pub use interface::node::{
+    Lifecycle, NodeRef, NodeSeen, NodeUid, Plan, ReadyCondition, ReadyStatus,
+};
 pub use interface::output::{Ask, Brake, Brakes, Decision, Notice, Output, StepDownReason};
 pub use interface::pods::{OrderBasis, PodOrder, PodReport};
 pub use interface::policy::{Limit, Policy, Pool};

@@ -188,6 +188,7 @@ pub(crate) fn node(number: u64) -> Node {
         hold: false,
         cordoned: false,
         deleting: false,
+        reclaimed: false,
         lifecycle: Vec::new(),
         agentless: false,
     };

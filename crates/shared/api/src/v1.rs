@@ -9,6 +9,7 @@
 pub mod account;
 pub mod backstop;
 pub mod connections;
+pub mod cost;
 pub mod delays;
 pub mod election;
 pub mod endpoints;
@@ -61,6 +62,8 @@ pub struct Status {
     pub policies: Vec<Policy>,
     /// Why writes are paused, if they are.
     pub paused: Option<String>,
+    /// The nodes on hold.
+    pub holds: Holds,
     /// Circuit breakers that have tripped. All but `covered-by-none` restrict which nodes are
     /// marked; `share` is a pool's `maxMarked`.
     pub brakes: Vec<String>,
@@ -93,6 +96,17 @@ pub struct Status {
     pub ca_rotation: Option<String>,
     /// Every setting with its value and where it came from.
     pub settings: Value,
+}
+
+/// The nodes on hold.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Holds {
+    /// How many there are.
+    pub nodes: usize,
+    /// The first 20 by name, each with its expiry and its reason in words.
+    pub first: BTreeMap<String, String>,
 }
 
 /// One NodeLivenessPolicy.
@@ -380,6 +394,8 @@ pub struct Standing {
     pub rule: String,
     /// How long the node has had this verdict.
     pub since_ms: u64,
+    /// The status of its Ready condition; empty if it has none.
+    pub ready: String,
     /// Whether the node has an open case. If its verdict is Alive, it is shown as Suspect.
     pub suspected: bool,
     /// How many members report failed probes.

@@ -49,7 +49,7 @@ pub struct Metric {
     pub help: &'static str,
 }
 
-/// The `verdict` of a node that has a hold or a lifecycle condition and must not trigger alerts.
+/// The `verdict` of a node that has a hold or a planned outage, and must not trigger alerts.
 pub const IN_MAINTENANCE: &str = "InMaintenance";
 /// The `verdict` of a node that is not marked or otherwise judged, but has an open case.
 pub const SUSPECT: &str = "Suspect";
@@ -111,11 +111,27 @@ const API_CODES: &[&str] = &[
     "none", "other",
 ];
 const CAUSES: &[&str] = &["silent", "hang", "shutdown", "kubelet", "api", "unknown"];
+/// The values of the label `outcome` of [`NODE_PODS`].
+pub const POD_OUTCOMES: &[&str] = &[
+    "left_early",
+    "not_marked",
+    "last_endpoint",
+    "stateful",
+    "drain",
+    "readiness_gate",
+    "node_local",
+    "annotated",
+    "outdated",
+    "node_critical",
+    "no_service",
+    "unread",
+];
 /// The values of the label `state` of [`PROBLEMS`].
 pub const PROBLEM_STATES: &[&str] = &[
     "observe",
     "pause",
     "hold",
+    "planned",
     "breaker",
     "shared_cause",
     "unwritten",
@@ -170,9 +186,11 @@ catalogue! {
     NODES = Aggregators Gauge "swimlet_nodes" { "verdict": STANDINGS } "Nodes by verdict. Use the leader's values; those of other aggregators lag.";
     PROBLEMS = Aggregators Gauge "swimlet_node_problems" { "state": PROBLEM_STATES } "Nodes that need attention, named or not. Standby aggregators report 0.";
     PROBLEM_START = Aggregators Gauge "swimlet_node_problem_start_time_seconds" { "affected_node": OPEN, "verdict": STANDINGS, "state": PROBLEM_STATES } "When a node's problem began, as Unix time in seconds. The leader names the 25 oldest for each verdict and state.";
-    NODES_DOWN = Aggregators Gauge "swimlet_nodes_down" { "planned": &["true", "false"] } "Nodes that are down, named or not. `planned`: the node was cordoned before it failed, has a hold or is being removed. Standby aggregators report 0.";
-    DOWN_SINCE = Aggregators Gauge "swimlet_node_down_start_time_seconds" { "affected_node": OPEN, "verdict": STANDINGS, "cause": CAUSES, "marked": &["no", "replicas", "node"], "planned": &["true", "false"], "alone": &["true", "false"] } "When a node that is down failed, as Unix time in seconds. `alone` is `false` if two others failed within 5 minutes of it. `marked` is `no` in observe mode, until Kubernetes marks the Node. The leader names the 25 oldest for each combination of the other labels.";
-    NODE_FINDINGS = Aggregators Gauge "swimlet_node_findings" { "affected_node": OPEN, "finding": &["pods_pending", "not_reverted", "unreported", "taken_back", "brief_mark"] } "Always 1. The leader names up to 25 nodes for each finding.";
+    NODES_DOWN = Aggregators Gauge "swimlet_nodes_down" { "planned": &["true", "false"] } "Nodes that are down, named or not. `planned`: before it failed, the node was cordoned, on hold, in maintenance, being removed or reclaimed, and it still is. Standby aggregators report 0.";
+    DOWN_SINCE = Aggregators Gauge "swimlet_node_down_start_time_seconds" { "affected_node": OPEN, "verdict": STANDINGS, "cause": CAUSES, "marked": &["no", "replicas", "node"], "planned": &["true", "false"], "alone": &["true", "false"], "held": &["true", "false"] } "When a node that is down failed, as Unix time in seconds. `alone` is `false` if three unplanned failures began within 5 minutes of it. `held` is `true` while it has a hold. `marked` is `no` in observe mode, until Kubernetes marks the Node. The leader names the 25 oldest for each combination of the other labels.";
+    NODE_FINDINGS = Aggregators Gauge "swimlet_node_findings" { "affected_node": OPEN, "finding": &["pods_pending", "not_reverted", "unreported", "taken_back", "brief_mark", "flapping", "healthy_on_hold"] } "Always 1. The leader names up to 25 nodes for each finding.";
+    NODE_PODS = Aggregators Gauge "swimlet_node_pods" { "affected_node": OPEN, "outcome": POD_OUTCOMES } "The pods of a node that is down: those that left early, and the others by why they waited. The leader names the 25 oldest unplanned outages.";
+    LOST_SERVICES = Aggregators Gauge "swimlet_node_lost_services" { "affected_node": OPEN, "affected_service": OPEN, "plan": &["none", "hold", "reclaim", "cordon", "maintenance", "removal"] } "The Services of a node that is down that have no ready endpoint elsewhere, read every 30 s. `affected_service` is the first, as `namespace/name`. The leader names the 25 oldest nodes for each plan.";
     MODE_NODES = Aggregators Gauge "swimlet_mode_nodes" { "mode": &["enforce", "observe"] } "Nodes by the mode that applies to them.";
     PAUSED = Aggregators Gauge "swimlet_paused" {} "1 while the pause annotation suppresses all marks.";
     BRIEF_MARKS = Aggregators Counter "swimlet_brief_marks_total" {} "Marks of nodes that were back within a minute of their failure, without a reboot.";
@@ -188,6 +206,7 @@ catalogue! {
     ETCD_ROLLED_BACK = Aggregators Gauge "swimlet_etcd_rolled_back" {} "1 while etcd's revision is lower than one that this aggregator saw earlier.";
     MARK_DELAYED = Aggregators Gauge "swimlet_mark_delayed_nodes" {} "Failed nodes of which only the replicas are marked, or would be in observe mode. Standby aggregators report 0.";
     BRAKE = Aggregators Gauge "swimlet_brake_engaged" { "brake": &["minority", "share", "graded", "covered-by-none"] } "1 while the circuit breaker is tripped and restricts which nodes can be marked. `share`: a pool has reached its `maxMarked`. `covered-by-none` only warns that most agents shut down.";
+    BRAKE_PLANNED = Aggregators Gauge "swimlet_brake_planned" { "brake": &["minority", "share", "graded", "covered-by-none"] } "1 while the circuit breaker is tripped only because of planned outages.";
     SHARED_CAUSE = Aggregators Gauge "swimlet_shared_cause_nodes" {} "Nodes that lack proof of life from a shared cause, marked or not; 0 without one.";
     NOTICES = Aggregators Counter "swimlet_notices_total" { "kind": NOTICES_OF_THE_JUDGE } "Notable events that the leader logged, by kind.";
     HEALED = Aggregators Counter "swimlet_healed_silences_total" { "profile": &["fast", "default", "cautious"] } "Brief outages of up to 40 s that reached the profile's failure threshold: potential false positives with that profile. Only the leader counts them.";

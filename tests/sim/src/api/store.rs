@@ -109,6 +109,7 @@ impl StoredNode {
             hold: self.holds.is_active(),
             cordoned: false,
             deleting: self.deleting,
+            reclaimed: false,
             lifecycle: Vec::from_iter(self.announces_shutdown().then_some(shutdown)),
             agentless: self.agentless,
         }

@@ -1,13 +1,16 @@
 //! The record of incidents as a state machine without I/O. Only the leader drives it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem::{replace, take};
 use std::time::Duration;
 
 use swimlet_api::v1::history::{Ending, FAILURE_MS, History, Incident};
+use swimlet_cluster::{Cost, Failure};
 use swimlet_judge::{NodeRef, Profile, Step};
 use swimlet_protocol::{Moment, NodeName};
 
+use super::cost::READ_AGAIN_AFTER;
+use super::periods;
 use super::retention::{fold, today};
 use super::track::Track;
 use crate::incident_report::{Mark, Onset, Report};
@@ -31,6 +34,9 @@ const CURRENT_FOR: Duration = Duration::from_mins(4);
 /// A Node's mark is brief if the node is back within this time of its failure. Kubernetes alone would hardly
 /// have noticed.
 const BRIEF_MARK_MAX_MS: u64 = 60_000;
+/// A node flaps if it loses replicas this often within this time. Flap damping begins at the same point.
+const FLAPS_MIN: usize = 3;
+const FLAPS_WITHIN_MS: u64 = 30 * 60_000;
 
 /// What the metrics count. A leader counts it only as it stores it, so that its successor does not count it again.
 #[derive(Debug, PartialEq, Eq)]
@@ -45,6 +51,8 @@ pub(crate) struct Current<'a> {
     pub(crate) incident: &'a Incident,
     /// Whether neither a peer nor a heartbeat has shown the node to be back.
     pub(crate) is_away: bool,
+    /// The first of its Services that still have no endpoint elsewhere, and their number.
+    pub(crate) lost_now: Option<&'a (String, usize)>,
 }
 
 #[derive(Default)]
@@ -60,6 +68,7 @@ pub(crate) struct Recorder {
     /// Those of the write that is under way.
     sent_news: Vec<(String, News)>,
     counted: Vec<News>,
+    restrictions: periods::Restrictions,
     /// Grows with each change of a current incident.
     revision: u64,
     /// Rotate the samples and the Lease reads through the open incidents.
@@ -107,16 +116,30 @@ impl Recorder {
         let closed = self.record.incidents.len();
         if elapsed.is_none() {
             self.synced_at = None;
+            let from_ms = watched_until_ms.max(report.led_until_ms);
+            self.has_changed |= periods::add_gap(&mut self.record.periods, from_ms, wall_ms);
             for track in take(&mut self.open).into_values() {
                 self.resume(track.incident, watched_until_ms);
             }
         }
+        let failed = BTreeSet::from_iter(
+            self.open
+                .keys()
+                .map(|node| &node.name)
+                .filter(|_| !report.restrictions.is_empty()),
+        );
+        self.has_changed |= self.restrictions.follow(
+            &mut self.record.periods,
+            wall_ms,
+            &report.restrictions,
+            &failed,
+        );
         for (mark, onset) in report.marks {
             let began_ms = wall_ms.saturating_sub(ms(now.since(mark.began)));
             self.handle_mark(&mark, began_ms, &onset);
         }
-        for (node, at, are_ready) in report.pods {
-            self.update(&node, |track| track.handle_pods(at, are_ready));
+        for (node, at, change) in report.pods {
+            self.update(&node, |track| track.handle_pods(at, change));
         }
         let listed = self.ended.len();
         self.ended.retain(|_, (at, _)| now.since(*at) < CURRENT_FOR);
@@ -203,6 +226,36 @@ impl Recorder {
 
     pub(super) fn handle_lease(&mut self, now: Moment, node: &NodeRef, renewal: i64) {
         self.update(node, |track| track.handle_lease(now, renewal));
+    }
+
+    /// Returns the failures whose cost has been due for longest, and all nodes that are away.
+    pub(super) fn costs_to_read(
+        &self,
+        now: Moment,
+        most: usize,
+    ) -> (Vec<Failure>, BTreeSet<NodeName>) {
+        let mut due = Vec::from_iter(
+            self.open
+                .iter()
+                .filter(|(_, it)| it.cost.read_at.is_some_and(|at| at <= now)),
+        );
+        due.sort_by_key(|(_, track)| track.cost.read_at);
+        let failure = |(node, track): (&NodeRef, &Track)| Failure {
+            node: node.clone(),
+            began: crate::accounts::unix(track.incident.began_ms),
+            was_draining: track.cost.was_draining,
+        };
+        let due = Vec::from_iter(due.into_iter().take(most).map(failure));
+        let away = (self.open.iter()).filter(|(_, track)| !due.is_empty() && track.is_away());
+        let away = away.map(|(node, _)| node.name.clone()).collect();
+        (due, away)
+    }
+
+    /// `read` is `None` after an error. All repeated reads together are limited to about one a second.
+    pub(super) fn handle_cost(&mut self, now: Moment, node: &NodeRef, read: Option<Cost>) {
+        let repeated = self.open.values().filter(|it| it.cost.read_at.is_some());
+        let again_at = now + READ_AGAIN_AFTER.max(Duration::from_secs(repeated.count() as u64));
+        self.update(node, |track| track.handle_cost(read.as_ref(), again_at));
     }
 
     /// Whether to read the stored record, call [`Self::handle_stored`], write its result, and call
@@ -300,6 +353,9 @@ impl Recorder {
         };
         self.news.retain(|(uid, _)| is_uncounted(uid));
         let watched_until_ms = stored.until_ms;
+        self.restrictions = periods::Restrictions::default();
+        let own_periods = replace(&mut self.record.periods, take(&mut stored.periods));
+        periods::adopt(&mut self.record.periods, watched_until_ms, own_periods);
         for day in take(&mut self.record.days) {
             if day.from_ms > stored.until_ms {
                 stored.until_ms = day.from_ms;
@@ -352,6 +408,18 @@ impl Recorder {
         self.open.values().map(Current::open).chain(ended)
     }
 
+    /// Whether this incident is the latest of several in which its node has lost replicas without a plan.
+    pub(crate) fn is_flapping(&self, latest: &Incident) -> bool {
+        let counts =
+            |it: &Incident| !it.planned && it.cost.as_ref().is_some_and(|cost| cost.left_early > 0);
+        let is_earlier = |it: &&Incident| {
+            (1..=FLAPS_WITHIN_MS).contains(&latest.began_ms.saturating_sub(it.began_ms))
+                && it.uid == latest.uid
+        };
+        let earlier = self.record.incidents.iter().filter(is_earlier);
+        counts(latest) && earlier.filter(|it| counts(it)).count() + 1 >= FLAPS_MIN
+    }
+
     /// Whether this aggregator records, and has read what its predecessor stored.
     pub(crate) fn is_current(&self, now: Moment) -> bool {
         self.elapsed(now).is_some() && self.synced_at.is_some()
@@ -372,6 +440,7 @@ impl<'a> Current<'a> {
         Self {
             incident: &track.incident,
             is_away: track.is_away(),
+            lost_now: track.cost.lost_now.as_ref(),
         }
     }
 
@@ -379,6 +448,7 @@ impl<'a> Current<'a> {
         Self {
             incident,
             is_away: false,
+            lost_now: None,
         }
     }
 }
@@ -386,6 +456,7 @@ impl<'a> Current<'a> {
 /// Whether swimlet marked the Node of a host that was back within a minute, without a reboot.
 pub(crate) fn is_brief_mark(incident: &Incident) -> bool {
     incident.enforced
+        && !incident.planned
         && incident.node_marked_ms.is_some()
         && incident.ending == Ending::Returned
         && incident

@@ -7,7 +7,7 @@ use swimlet_api::v1::history::{History, Incident, Totals};
 
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
-/// An incident takes about 300 bytes, and under 1,000 with the longest names. A ConfigMap holds 1 MiB.
+/// An incident takes about 550 bytes, and under 1,750 with the longest names. A ConfigMap holds 1 MiB.
 pub(super) const INCIDENTS_MAX: usize = 500;
 /// The ended incidents that are listed for one zone, hour and outcome. The next leader needs the open ones.
 pub(super) const GROUP_MAX: usize = 20;

@@ -4,9 +4,11 @@ use std::ops::Range;
 use std::time::Duration;
 
 use swimlet_api::v1::history::{Ending, FAILURE_MS, Incident, Outcome};
-use swimlet_judge::{Cause, RequestStatus, Verdict, WriteOutcome};
+use swimlet_cluster::{Cost, MarkReason, PodChange};
+use swimlet_judge::{Cause, Plan, RequestStatus, Verdict, WriteOutcome};
 use swimlet_protocol::Moment;
 
+use super::cost::CostTrack;
 use crate::incident_report::{Mark, Marker, Onset, Sample};
 use crate::units::ms;
 
@@ -25,6 +27,7 @@ const UNDECIDED_MAX_MS: u64 = 120_000;
 
 pub(super) struct Track {
     pub(super) incident: Incident,
+    pub(super) cost: CostTrack,
     /// Since when the node has been watched without a gap, and the incident's age then.
     since: Moment,
     age_ms: u64,
@@ -67,16 +70,19 @@ impl Track {
             uid: mark.node.uid.to_string(),
             began_ms,
             boot_id: onset.boot_id.clone(),
-            planned: onset.is_planned,
+            planned: onset.plan.is_some(),
+            plan: onset.plan.map_or("", Plan::as_str).to_owned(),
             open: true,
             ..Incident::default()
         };
-        Self::new(
+        let mut track = Self::new(
             incident,
             mark.at,
             ms(mark.at.since(mark.began)),
             Presence::Away,
-        )
+        );
+        track.cost.was_draining = onset.was_draining;
+        track
     }
 
     /// Continues an incident after a gap, in which another aggregator may have led. `gap_ms` is in Unix time.
@@ -111,6 +117,7 @@ impl Track {
 
     fn new(incident: Incident, since: Moment, age_ms: u64, presence: Presence) -> Self {
         Self {
+            cost: CostTrack::new(since, &incident),
             incident,
             since,
             age_ms,
@@ -144,12 +151,29 @@ impl Track {
             && self.incident.outcome != Outcome::Live
     }
 
-    pub(super) fn handle_pods(&mut self, at: Moment, are_ready: bool) {
+    pub(super) fn handle_pods(&mut self, at: Moment, change: PodChange) {
         let (age, incident) = (self.age_at(at), &mut self.incident);
-        if are_ready {
-            incident.pods_restored_ms = Some(age);
-        } else {
-            incident.pods_left_ms.get_or_insert(age);
+        match change {
+            PodChange::Restore => incident.pods_restored_ms = Some(age),
+            PodChange::Mark(MarkReason::ContainersNotReady) => {}
+            PodChange::Mark(reason) => {
+                incident.pods_left_ms.get_or_insert(age);
+                if reason != MarkReason::NodeFailed {
+                    self.cost
+                        .handle_early_patch(incident.cost.get_or_insert_default());
+                }
+            }
+        }
+    }
+
+    /// `read` is `None` after an error. Another read is due at `again_at`, if one is needed.
+    pub(super) fn handle_cost(&mut self, read: Option<&Cost>, again_at: Moment) {
+        match read {
+            Some(read) => {
+                self.cost
+                    .handle_read(self.incident.cost.get_or_insert_default(), read, again_at)
+            }
+            None => self.cost.read_at = Some(again_at),
         }
     }
 

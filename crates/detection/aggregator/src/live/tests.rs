@@ -24,6 +24,8 @@ fn node_state(verdict: Verdict) -> NodeState {
                 ..explained("", verdict).standing.account
             },
             since: None,
+            cost: None,
+            has_marked_pod: false,
         },
         since: at(0),
     }

@@ -8,12 +8,11 @@ use crate::suspect::tests::explained;
 fn a_node_that_is_down_and_still_ready_has_the_reason() {
     use Awaits::{Delay, Evidence, Release, Return, Write};
     use Mode::{Enforce, Observe};
-    for (done, awaits, mode, is_held, seconds, expected) in [
+    for (done, awaits, mode, seconds, expected) in [
         (
             Done::Nothing,
             Release(Rule::SharedCause),
             Enforce,
-            false,
             5,
             "shared_cause",
         ),
@@ -21,40 +20,24 @@ fn a_node_that_is_down_and_still_ready_has_the_reason() {
             Done::Nothing,
             Release(Rule::PoolLimit),
             Observe,
-            false,
             5,
             "breaker",
         ),
-        (
-            Done::Nothing,
-            Release(Rule::Paused),
-            Enforce,
-            false,
-            5,
-            "pause",
-        ),
-        (Done::Nothing, Write, Enforce, false, 5, "unwritten"),
-        (Done::Nothing, Evidence, Enforce, false, 59, "suspect"),
-        (Done::Nothing, Evidence, Enforce, false, 60, "unconfirmed"),
-        (Done::Nothing, Evidence, Enforce, true, 60, "hold"),
-        (Done::Replicas, Delay, Enforce, false, 100, "pods_marked"),
-        (Done::Replicas, Write, Enforce, false, 100, "unwritten"),
-        (
-            Done::WouldMarkReplicas,
-            Delay,
-            Observe,
-            false,
-            100,
-            "observe",
-        ),
-        (Done::NodeByAnother, Return, Observe, true, 100, "marked"),
+        (Done::Nothing, Release(Rule::Paused), Enforce, 5, "pause"),
+        (Done::Nothing, Write, Enforce, 5, "unwritten"),
+        (Done::Nothing, Evidence, Enforce, 59, "suspect"),
+        (Done::Nothing, Evidence, Enforce, 60, "unconfirmed"),
+        (Done::Replicas, Delay, Enforce, 100, "pods_marked"),
+        (Done::Replicas, Write, Enforce, 100, "unwritten"),
+        (Done::WouldMarkReplicas, Delay, Observe, 100, "observe"),
+        (Done::NodeByAnother, Return, Observe, 100, "marked"),
     ] {
         let account = Account {
             done,
             awaits,
             ..explained("", Verdict::Unreachable).standing.account
         };
-        let state = state(&account, mode, is_held, Duration::from_secs(seconds));
+        let state = state(&account, mode, Duration::from_secs(seconds));
         assert_eq!(state, expected, "{account:?}");
         assert!(catalogue::PROBLEM_STATES.contains(&state));
     }
@@ -96,13 +79,7 @@ fn a_silent_node_that_cannot_be_asked_is_a_problem_unless_kubernetes_watches_it(
         };
         let (mut all, standing) = (Problems::default(), judge.standings().next().unwrap());
         let is_watched = is_silence_a_failure(&seen, backstop);
-        all.add(
-            accounts,
-            (&standing, &seen),
-            is_watched,
-            || Mode::Enforce,
-            || false,
-        );
+        all.add(accounts, (&standing, &seen), is_watched, || Mode::Enforce);
         all
     };
     assert_eq!(problems_at(15, Backstop::Unknown).problems, []);
@@ -119,15 +96,42 @@ fn a_silent_node_that_cannot_be_asked_is_a_problem_unless_kubernetes_watches_it(
 
 #[test]
 fn a_node_is_alone_unless_two_others_failed_within_five_minutes() {
-    let node = explained("", Verdict::Alive).seen.node.name;
     let at = |minute| Timestamp::UNIX_EPOCH + Duration::from_mins(minute);
-    let down = [0, 60, 62, 120, 121, 125, 180].map(|minute| (at(minute), node.clone(), [""; 4]));
-    let recovered = [179, 181].map(|minute| (at(minute), node.clone(), ["", "recovered"]));
     let all = Problems {
-        down: down.into(),
-        problems: recovered.into(),
-        findings: Vec::new(),
+        failures: [0, 60, 62, 120, 121, 125, 179, 180, 181].map(at).into(),
+        ..Problems::default()
     };
-    let expected = [true, true, true, false, false, false, false];
-    assert_eq!(Vec::from_iter(all.are_alone()), expected);
+    let are_alone = [0, 60, 62, 120, 121, 125, 180].map(|minute| all.is_alone(at(minute)));
+    assert_eq!(are_alone, [true, true, true, false, false, false, false]);
+}
+
+/// A Service's name is a label, so the gauge's own limit would not bound these.
+#[test]
+fn many_planned_nodes_neither_hide_a_lost_service_nor_grow_the_series() {
+    let down = |(index, plan): (usize, Option<Plan>)| Down {
+        since: Timestamp::UNIX_EPOCH,
+        node: format!("n{index}").parse().unwrap(),
+        labels: [""; 3],
+        plan,
+        is_held: index == 0,
+        cost: Some(Box::new(Cost {
+            left_early: 1,
+            ..Cost::default()
+        })),
+        lost_now: Some((format!("shop/s{index}"), 1)),
+    };
+    let plans = [Some(Plan::Removal), None, Some(Plan::Cordon)].map(|plan| [plan; 100]);
+    let mut all = Problems {
+        down: plans.concat().into_iter().enumerate().map(down).collect(),
+        ..Problems::default()
+    };
+    let named = |plan| all.service_series().filter(|it| it.1[1] == plan).count();
+    assert_eq!(
+        ["hold", "removal", "none", "cordon"].map(named),
+        [1, 25, 25, 25]
+    );
+    assert_eq!(all.pod_series().count(), 25);
+    let names = Vec::from_iter(all.down.iter().map(|down| down.node.clone()));
+    all.add_unless_excused(names.iter().map(|name| (name, "pods_pending")));
+    assert_eq!(all.findings.len(), 100);
 }

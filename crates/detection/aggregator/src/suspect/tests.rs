@@ -32,6 +32,7 @@ pub(crate) fn explained(reason: &str, verdict: Verdict) -> Explanation {
         hold: false,
         cordoned: false,
         deleting: false,
+        reclaimed: false,
         lifecycle: Vec::new(),
         agentless: false,
     };

@@ -96,7 +96,7 @@ pub struct PodContext {
 /// Where a Service's endpoints are.
 #[derive(Clone, Debug, Default)]
 pub struct Service {
-    name: Arc<str>,
+    pub(super) name: Arc<str>,
     is_node_local: bool,
     /// One for each kind of slice. Vectors take a third of the memory of maps, and there may be 10,000 Services.
     groups: Vec<Group>,
@@ -193,7 +193,7 @@ pub fn decide(situation: Situation<'_>, pod: &PodFacts) -> Should {
     }
 }
 
-fn first_step(situation: Situation<'_>, pod: &PodFacts) -> Result<MarkReason, Obstacle> {
+pub(super) fn first_step(situation: Situation<'_>, pod: &PodFacts) -> Result<MarkReason, Obstacle> {
     if let Some(obstacle) = pod.traits.obstacle() {
         return Err(obstacle);
     }
@@ -285,8 +285,14 @@ impl Service {
         self.groups.iter().any(|group| group.has(host))
     }
 
+    pub(super) fn has_sound_host(&self, situation: Situation<'_>) -> bool {
+        self.groups
+            .iter()
+            .any(|group| group.has_sound_host(situation))
+    }
+
     /// Whether each family and port name that the failed node serves keeps a ready endpoint on a sound host.
-    fn can_spare(&self, situation: Situation<'_>) -> bool {
+    pub(super) fn can_spare(&self, situation: Situation<'_>) -> bool {
         let mut own = self.groups.iter().filter(|it| it.has(situation.node));
         own.all(|Group { kind: own, .. }| {
             let others = (self.groups.iter())

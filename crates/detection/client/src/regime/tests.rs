@@ -69,6 +69,7 @@ impl KubeletSim {
             hold: false,
             cordoned: false,
             deleting: false,
+            reclaimed: false,
             lifecycle: Vec::new(),
             agentless: false,
         }

@@ -42,6 +42,15 @@ pub(super) fn remove_if_expired(lease: &mut Lease, now: Timestamp) {
     }
 }
 
+/// Splits the value of [`PAUSE_ANNOTATION`] into its expiry and its reason.
+#[must_use]
+pub fn pause_parts(value: &str) -> (Option<Timestamp>, &str) {
+    match expiry(value) {
+        Some(until) => (Some(until), value.split_once(' ').map_or("", |it| it.1)),
+        None => (None, value),
+    }
+}
+
 fn expiry(value: &str) -> Option<Timestamp> {
     value.strip_prefix(EXPIRES)?.split(' ').next()?.parse().ok()
 }

@@ -16,7 +16,7 @@ use swimlet_judge::{Lifecycle, NodeRef, NodeSeen, NodeUid, ReadyCondition, Ready
 use swimlet_protocol::{ClusterId, MemberKey, Role, Zone};
 
 use crate::objects::hold::{HOLD_ANNOTATION, Hold};
-use crate::objects::node_facts::{ZONE_LABEL, is_being_removed, reports_shutdown};
+use crate::objects::node_facts::{RECLAIM_TAINTS, ZONE_LABEL, is_being_removed, reports_shutdown};
 use crate::objects::policy::Labels;
 use crate::watches::list_watch::Watched;
 
@@ -168,6 +168,7 @@ impl NodeView {
             hold: self.is_held(),
             cordoned: self.spec.unschedulable,
             deleting: is_being_removed(&self.metadata, self.taint_keys()),
+            reclaimed: self.taint_keys().any(|key| RECLAIM_TAINTS.contains(&key)),
             lifecycle: self.lifecycle(),
             agentless: self.is_agentless(),
             node,

@@ -13,6 +13,12 @@ pub const DRAIN_CONDITIONS: [Lifecycle; 2] = [Lifecycle::DrainInProgress, Lifecy
 
 /// The taints with which the cluster autoscaler and Karpenter begin to remove a node.
 const REMOVAL_TAINTS: [&str; 2] = ["ToBeDeletedByClusterAutoscaler", "karpenter.sh/disrupted"];
+/// The taints with which GKE and the AWS node termination handler announce that the cloud takes a machine back.
+pub(crate) const RECLAIM_TAINTS: [&str; 3] = [
+    "cloud.google.com/impending-node-termination",
+    "aws-node-termination-handler/spot-itn",
+    "aws-node-termination-handler/asg-lifecycle-termination",
+];
 /// One of the errors in a kubelet's `Ready=False` message during a graceful node shutdown.
 const SHUTTING_DOWN: &str = "node is shutting down";
 

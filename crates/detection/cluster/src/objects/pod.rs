@@ -142,6 +142,14 @@ impl PodView {
         let transitions = self.preconditions().flatten();
         let ready_since = transitions.flat_map(|it| &it.last_transition_time).max();
         let ready_since = ready_since.map(|time| time.0.to_string());
+        // An eviction leaves the pod terminating, with the kubelet's last conditions.
+        let containers = self.condition("ContainersReady");
+        let was_serving =
+            self.readiness().is_ready() || containers.is_some_and(|it| it.status == "True");
+        let ending = self
+            .condition("DisruptionTarget")
+            .filter(|it| it.reason == "TerminationByKubelet");
+        let ended_at = ending.and_then(|it| Some(it.last_transition_time.as_ref()?.0.as_second()));
         let (readiness, metadata, spec) = (self.readiness(), self.metadata, self.spec);
         let mut owners = metadata.owner_references.iter();
         let controller = owners.find(|owner| owner.controller == Some(true));
@@ -172,6 +180,8 @@ impl PodView {
                     .map(|owner| owner.name.clone())
                     .unwrap_or_default(),
                 ready_since,
+                was_serving,
+                ended_at,
             },
         }
     }

@@ -6,7 +6,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use swimlet_client::{PodName, Refusal};
+use jiff::Timestamp;
+use swimlet_client::{Cost, PodName, Refusal};
 use swimlet_judge::{
     ApiHealth, HeartbeatRequest, Input, LeaseRead, Mode, NodeRef, Notice, OrderBasis, PodOrder,
     Policy, WatchHealth, WriteOutcome,
@@ -19,6 +20,7 @@ use crate::connection::client::{ClientStats, Generation};
 use crate::connection::fault::Fault;
 use crate::election::{Candidacy, ElectionStats, ElectionStatus, Leadership};
 use crate::heartbeats::{HeartbeatStats, RequestQueue, Router};
+use crate::objects::hold::Hold;
 use crate::objects::policy::PolicyResolver;
 use crate::objects::pools::{PoolSummary, Summaries};
 use crate::watches::leases::{LeaseReadQueue, LeaseStats};
@@ -29,6 +31,7 @@ use crate::writes::events::{EventStats, NoticeRecorder};
 use crate::writes::pods::PodStats;
 use crate::writes::pods::changes::PodsChanged;
 use crate::writes::pods::shared::SharedController;
+use crate::writes::pods::survey::{Failure, Survey};
 use crate::writes::writer::{Queue, WriterStats};
 use swimlet_judge::Decision;
 
@@ -38,6 +41,7 @@ pub struct KubeClientHandle {
     pub(super) decisions: Arc<Queue>,
     pub(super) store: Arc<NodeStore>,
     pub(super) pods: Arc<SharedController>,
+    pub(super) survey: Arc<Survey>,
     pub(super) connections: Generation,
     pub(super) lease_reads: LeaseReadQueue,
     pub(super) requests: RequestQueue,
@@ -177,6 +181,12 @@ impl KubeClientHandle {
         self.election.holder.subscribe()
     }
 
+    /// Returns the Lease's last renewal before this process last acquired it, by its writer's clock.
+    #[must_use]
+    pub fn renewal_before_election(&self) -> Option<Timestamp> {
+        *self.election.earlier_renewal.borrow()
+    }
+
     /// Returns the election's latest failed request; `None` if a candidate has written the Lease since.
     #[must_use]
     pub fn election_error(&self) -> Option<String> {
@@ -234,10 +244,10 @@ impl KubeClientHandle {
         self.store.boot_id(node)
     }
 
-    /// Returns whether the Node is unschedulable, as during and after a drain.
+    /// Returns every hold with its Node's name. This visits every Node.
     #[must_use]
-    pub fn is_cordoned(&self, node: &NodeRef) -> bool {
-        self.store.is_cordoned(node)
+    pub fn holds(&self) -> Vec<(NodeName, Hold)> {
+        self.store.holds()
     }
 
     /// Returns whether the Node has a control-plane label.
@@ -382,6 +392,24 @@ impl KubeClientHandle {
         refusals
             .map(|(node, refusal)| (node.name.clone(), refusal.clone()))
             .collect()
+    }
+
+    /// Reads what a node's failure costs, in any mode. No Service can count on the endpoints of `failed` nodes.
+    ///
+    /// # Errors
+    /// If a read has failed, and should be repeated.
+    pub async fn read_cost(
+        &self,
+        failure: &Failure,
+        failed: &BTreeSet<NodeName>,
+    ) -> Result<Cost, Fault> {
+        self.survey.read(failure, failed).await
+    }
+
+    /// Returns whether the pod controller is at work on a new order, which other reads should not delay.
+    #[must_use]
+    pub fn is_marking_pods(&self) -> bool {
+        self.pods.lock().has_new_orders()
     }
 
     /// Returns the marks and restores of pods since the last call, oldest first.

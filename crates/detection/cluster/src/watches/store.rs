@@ -93,7 +93,6 @@ struct Entry {
     heartbeat: Option<i64>,
     unknown: Option<UnknownBy>,
     boot_id: Box<str>,
-    is_cordoned: bool,
     /// Whether its status has a heartbeat request.
     has_request: bool,
     kubelet_minor: u8,
@@ -158,7 +157,6 @@ impl NodeStore {
             }
         });
         entry.boot_id = view.boot_id();
-        entry.is_cordoned = seen.cordoned;
         entry.has_request = view.has_request();
         entry.kubelet_minor = view.kubelet_minor();
         entry.set_hold(seen, view);
@@ -219,10 +217,6 @@ impl NodeStore {
         Some(lock(&self.state).get(node)?.boot_id.to_string())
     }
 
-    pub(crate) fn is_cordoned(&self, node: &NodeRef) -> bool {
-        (lock(&self.state).get(node)).is_some_and(|entry| entry.is_cordoned)
-    }
-
     pub(crate) fn has_request(&self, name: &NodeName) -> bool {
         let state = lock(&self.state);
         state.nodes.get(name).is_some_and(|entry| entry.has_request)
@@ -235,6 +229,16 @@ impl NodeStore {
     pub(crate) fn hold(&self, name: &NodeName) -> Option<Hold> {
         let state = lock(&self.state);
         Some(state.nodes.get(name)?.hold.as_ref()?.hold.clone())
+    }
+
+    /// Returns every hold with its Node's name. This visits every Node.
+    pub(crate) fn holds(&self) -> Vec<(NodeName, Hold)> {
+        self.collect(|name, entry| {
+            entry
+                .hold
+                .as_ref()
+                .map(|it| (name.clone(), it.hold.clone()))
+        })
     }
 
     /// Returns the earliest expiry of a hold. This visits every Node.
@@ -394,7 +398,6 @@ impl Entry {
             heartbeat: None,
             unknown: None,
             boot_id: Box::default(),
-            is_cordoned: false,
             has_request: false,
             kubelet_minor: u8::MAX,
             labels: InternedLabels::default(),

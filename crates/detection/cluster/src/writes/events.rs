@@ -139,13 +139,15 @@ impl EventContent {
         }
     }
 
-    /// A node's pods are being marked, and the mark of its Node is delayed.
+    /// A node has failed, and the mark of its Node is delayed. No pod has been marked yet.
     pub(crate) fn pods_only(message: &str) -> Self {
         Self {
             kind: "Warning",
             reason: "NodeMarkDelayed",
             action: "MarkPodsNotReady",
-            note: format!("Marking the node's replicas NotReady: {message}"),
+            note: format!(
+                "The node has failed, so its replicas may leave their Services: {message}"
+            ),
             dedup_key: message.to_owned(),
             sends_max: 1,
         }
@@ -163,6 +165,18 @@ impl EventContent {
             ),
             dedup_key: message.to_owned(),
             sends_max: 1,
+        }
+    }
+
+    /// A node's replicas were marked.
+    pub(crate) fn replicas_marked(pods: usize) -> Self {
+        Self {
+            kind: "Normal",
+            reason: "ReplicasMarked",
+            action: "MarkPodsNotReady",
+            note: format!("swimlet set {pods} of the node's replicas NotReady"),
+            dedup_key: String::new(),
+            sends_max: u32::MAX,
         }
     }
 

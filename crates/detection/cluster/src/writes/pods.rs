@@ -14,6 +14,7 @@ pub(crate) mod lists;
 pub(crate) mod manual;
 pub(crate) mod services;
 pub(crate) mod shared;
+pub(crate) mod survey;
 pub(crate) mod waiting;
 
 use std::collections::BTreeMap;
@@ -21,9 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use k8s_openapi::api::core::v1::ObjectReference;
-use swimlet_client::{
-    CallId, MarkReason, PassEnd, PassOutcome, Pod, PodAction, PodAnswer, PodChange,
-};
+use swimlet_client::{CallId, PassEnd, PassOutcome, Pod, PodAction, PodAnswer, PodChange};
 use swimlet_judge::{Input, NodeRef, PodOrder};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -180,6 +179,13 @@ impl Driver {
             marking.events.node(node, EventContent::restored(pods));
         } else if pods > 0 {
             tracing::info!(%node, pods, "marked pods NotReady");
+            if end.order == PodOrder::MarkReplicas {
+                marking
+                    .events
+                    .node_info(node, EventContent::replicas_marked(pods));
+            }
+        } else if let Some(why) = why_unmarked(end) {
+            tracing::info!(%node, why, "marked no pod");
         }
         match (&end.outcome, end.order) {
             (PassOutcome::Failed(Fault::Conflict), _) => {}
@@ -201,6 +207,21 @@ impl Driver {
     }
 }
 
+/// Says why the first pass for an order has marked no pod. A failed one logs its error instead.
+const fn why_unmarked(end: &PassEnd) -> Option<&'static str> {
+    if end.is_repeat || !matches!(end.order, PodOrder::MarkReplicas | PodOrder::MarkAll) {
+        return None;
+    }
+    Some(match (&end.outcome, end.order) {
+        (PassOutcome::Done, PodOrder::MarkReplicas) => "none of its Ready pods may leave early",
+        (PassOutcome::Done, _) => "none is Ready",
+        (PassOutcome::Interrupted, _) => "the node or its pods changed first",
+        (PassOutcome::Blocked, _) => "this aggregator may not write now",
+        (PassOutcome::Overtaken, _) => "a live read of the Node or its Lease forbade it",
+        (PassOutcome::Failed(_), _) => return None,
+    })
+}
+
 /// Counts a patch that was stored, and passes it to the record of incidents and to an Event.
 fn record_patch(
     context: &MarkContext,
@@ -209,14 +230,12 @@ fn record_patch(
     pod: Pod,
     change: PodChange,
 ) {
+    context.pods.changes.push(node, change);
     let PodChange::Mark(reason) = change else {
         stats.restored.fetch_add(1, Ordering::Relaxed);
-        return context.pods.changes.push(node, true);
+        return;
     };
     stats.marked.fetch_add(1, Ordering::Relaxed);
-    if reason != MarkReason::ContainersNotReady {
-        context.pods.changes.push(node, false);
-    }
     let reference = ObjectReference {
         api_version: Some("v1".to_owned()),
         kind: Some("Pod".to_owned()),
@@ -226,4 +245,36 @@ fn record_patch(
         ..ObjectReference::default()
     };
     (context.events).pod(reference, EventContent::pod_marked(node, reason));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_first_pass_that_marks_nothing_says_why_and_a_repeat_is_quiet() {
+        for outcome in [
+            PassOutcome::Done,
+            PassOutcome::Interrupted,
+            PassOutcome::Blocked,
+            PassOutcome::Overtaken,
+        ] {
+            let is_logged = [false, true].map(|is_repeat| {
+                let node = NodeRef {
+                    name: "a".parse().unwrap(),
+                    uid: "u".into(),
+                };
+                let (order, outcome) = (PodOrder::MarkReplicas, outcome.clone());
+                why_unmarked(&PassEnd {
+                    node,
+                    order,
+                    is_repeat,
+                    changed: 0,
+                    outcome,
+                })
+                .is_some()
+            });
+            assert_eq!(is_logged, [true, false], "{outcome:?}");
+        }
+    }
 }

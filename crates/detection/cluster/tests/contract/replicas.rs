@@ -210,6 +210,90 @@ pub(crate) async fn only_pods_whose_services_can_spare_them_leave_early(server: 
         "swimlet marked the pod NotReady, because its node a is not responding, and each of its Services has \
          another endpoint"
     );
+    assert_cost(&setup).await;
+}
+
+/// Creates a Service whose only pod a graceful node shutdown ended at `at`.
+async fn shut_down_pod(client: &Client, app: &str, at: jiff::Timestamp) {
+    pod(client, app, "a", json!({})).await;
+    service(client, app, json!({}), &[]).await;
+    let conditions = json!([
+        {"type": "Ready", "status": "False"}, {"type": "ContainersReady", "status": "False"},
+        {"type": "DisruptionTarget", "status": "True", "reason": "TerminationByKubelet", "lastTransitionTime": at},
+    ]);
+    let status = Patch::Strategic(json!({"status": {"phase": "Failed", "conditions": conditions}}));
+    let (pods, name) = (
+        Api::<Pod>::default_namespaced(client.clone()),
+        format!("{app}-a"),
+    );
+    pods.patch_status(&name, &PatchParams::default(), &status)
+        .await
+        .unwrap();
+}
+
+/// The cost follows the same rule, and also has the Services of the pods that wait anyway.
+async fn assert_cost(setup: &Setup) {
+    let note = setup.event("a", "ReplicasMarked").await;
+    assert_eq!(
+        note["message"],
+        "swimlet set 4 of the node's replicas NotReady"
+    );
+    pod(&setup.client, "db", "a", owned_by("StatefulSet", "db")).await;
+    service(&setup.client, "db", json!({}), &["a"]).await;
+    let began = jiff::Timestamp::now();
+    shut_down_pod(&setup.client, "stale", began - Duration::from_hours(1)).await;
+    shut_down_pod(&setup.client, "ended", began).await;
+    let (node, failed) = (setup.seen.node.clone(), ["suspect".parse().unwrap()].into());
+    let failure = swimlet_cluster::Failure {
+        node,
+        began,
+        was_draining: false,
+    };
+    let (client, handle) = (&setup.client, &setup.kube.handle);
+    let read = async || handle.read_cost(&failure, &failed).await.unwrap();
+    until("the watch cache has the pod", async || {
+        read().await.lost_services.contains("default/ended")
+    })
+    .await;
+    let cost = read().await;
+    let waiting = [
+        ("last_endpoint", 7),
+        ("no_service", 2),
+        ("node_local", 1),
+        ("stateful", 1),
+    ];
+    assert_eq!(
+        (cost.marked, cost.unmarked, cost.waiting),
+        (4, 0, waiting.into())
+    );
+    let lost = [
+        "db",
+        "doubtful",
+        "dual",
+        "ended",
+        "only-leader",
+        "ports",
+        "same-host",
+        "single",
+        "unready",
+    ];
+    assert_eq!(
+        cost.lost_services,
+        lost.map(|name| format!("default/{name}")).into()
+    );
+
+    pod(client, "exporter", "a", owned_by("DaemonSet", "exporter")).await;
+    service(&setup.client, "exporter", json!({}), &["a"]).await;
+    until("the DaemonSet's Service is lost", async || {
+        read().await.lost_services.contains("default/exporter")
+    })
+    .await;
+    let drained = swimlet_cluster::Failure {
+        was_draining: true,
+        ..failure
+    };
+    let cost = handle.read_cost(&drained, &failed).await.unwrap();
+    assert_eq!(cost.lost_services.len(), lost.len());
 }
 
 pub(crate) async fn a_pods_own_conditions_keep_it_in_a_service_that_could_spare_it(server: Server) {

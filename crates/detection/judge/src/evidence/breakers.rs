@@ -8,6 +8,7 @@ use swimlet_protocol::Moment;
 use crate::constants::{GRADED_WITHIN, IN_TREE_GRACE};
 use crate::evidence::nodes::Nodes;
 use crate::evidence::pools::Pools;
+use crate::evidence::state::Node;
 use crate::evidence::world::Census;
 use crate::interface::input::SeenShare;
 use crate::interface::output::{Brake, Brakes, Notice};
@@ -32,6 +33,8 @@ pub(crate) struct Breakers {
     quorum_regained_at: Option<Moment>,
     /// The breakers that were last reported as tripped.
     tripped: BTreeSet<Brake>,
+    /// Those of them that unplanned failures alone would have tripped.
+    unplanned: BTreeSet<Brake>,
     /// When the zone-confirmation breaker was last reported as tripped.
     zone_confirmation_since: Moment,
 }
@@ -47,6 +50,7 @@ impl Breakers {
             most_kubelets_failed_at: None,
             quorum_regained_at: None,
             tripped: BTreeSet::new(),
+            unplanned: BTreeSet::new(),
             zone_confirmation_since: now,
         }
     }
@@ -143,7 +147,33 @@ impl Breakers {
                 notices.push(Notice::BrakeOff { brake });
             }
         }
+        self.attribute(now, census, nodes);
         notices
+    }
+
+    /// Finds the tripped breakers that planned work does not explain. That changes no decision.
+    fn attribute(&mut self, now: Moment, census: &Census, nodes: &Nodes) {
+        let before = std::mem::take(&mut self.unplanned);
+        if self.tripped.is_empty() {
+            return;
+        }
+        let rest = census.without_planned(now, nodes);
+        let is_limited = |node: &Node| {
+            (node.last().verdict, node.last().rule) == (Verdict::Withheld, Rule::PoolLimit)
+                && !node.is_excused()
+        };
+        let is_unplanned = |brake: &Brake| match brake {
+            Brake::Minority => rest.seen.of > 0 && !rest.seen.is_majority(),
+            Brake::Share => nodes.values().any(is_limited),
+            Brake::Graded => before.contains(brake) || rest.is_confirmed_mass_failure(),
+            Brake::CoveredByNone => rest.all_left(before.contains(brake)),
+        };
+        self.unplanned = self.tripped.iter().copied().filter(is_unplanned).collect();
+    }
+
+    /// Whether the breaker has tripped only because of planned work.
+    pub(crate) fn is_planned(&self, brake: Brake) -> bool {
+        self.tripped.contains(&brake) && !self.unplanned.contains(&brake)
     }
 
     /// Makes [`Self::take_notices`] report every tripped breaker again.

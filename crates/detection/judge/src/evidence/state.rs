@@ -24,7 +24,7 @@ use crate::evidence::self_checks::{ProofCheck, SelfChecks};
 use crate::evidence::suspicion::Suspicion;
 use crate::interface::account::Awaits;
 use crate::interface::config::{Profile, Step};
-use crate::interface::node::{Lifecycle, NodeSeen, ReadyCondition, ReadyStatus};
+use crate::interface::node::{Lifecycle, NodeSeen, Plan, ReadyCondition, ReadyStatus};
 use crate::interface::pods::PodOrder;
 use crate::interface::policy::{Policy, Pool};
 use crate::interface::verdict::{Rule, Verdict};
@@ -63,6 +63,8 @@ pub(crate) struct Node {
     shutdown_announced_at: Option<Moment>,
     /// Since when the Node has been cordoned or marked for removal.
     draining_since: Option<Moment>,
+    /// Since when an outage would have been planned.
+    planned_since: Option<Moment>,
     /// When the agent's current process was first known.
     pub(crate) agent_known_since: Moment,
     /// When its kubelet may last have begun to revert marks: a pod was reverted, or its host returned.
@@ -81,6 +83,8 @@ pub(crate) struct Node {
     pub(crate) pod_order: PodOrder,
     /// What its mark waited for when it was last due. Only the account reads it.
     pub(crate) awaits: Awaits,
+    /// When to tell operators that its agent is missing, if that may still be starting.
+    pub(crate) agent_notice_at: Option<Moment>,
     /// When operators were told that its kubelet had reverted a mark.
     pub(crate) taken_back_at: Option<Moment>,
     unproven_since: Option<Moment>,
@@ -136,6 +140,7 @@ impl Node {
             first_seen_at: now,
             shutdown_announced_at: None,
             draining_since: None,
+            planned_since: None,
             agent_known_since: now,
             reverting_at: None,
             outage_ended_at: None,
@@ -145,6 +150,7 @@ impl Node {
             restore: Restore::default(),
             pod_order: PodOrder::default(),
             awaits: Awaits::Evidence,
+            agent_notice_at: None,
             taken_back_at: None,
             unproven_since: None,
             has_shared_a_cause: false,
@@ -160,7 +166,7 @@ impl Node {
         node.objections.void_evidence(now);
         node.track_mark(now);
         node.track_shutdown(now);
-        node.track_drain(now);
+        node.track_work(now);
         node
     }
 
@@ -184,10 +190,11 @@ impl Node {
         }
     }
 
-    /// Notes whether a drain may be under way. Call it after each change of `seen`.
-    pub(crate) fn track_drain(&mut self, now: Moment) {
+    /// Notes whether a drain or other planned work may be under way. Call it after each change of `seen`.
+    pub(crate) fn track_work(&mut self, now: Moment) {
         let is_draining = self.seen.cordoned || self.seen.deleting;
         self.draining_since = is_draining.then(|| self.draining_since.unwrap_or(now));
+        self.planned_since = self.seen.plan().map(|_| self.planned_since.unwrap_or(now));
     }
 
     /// Records that the agent answered a member at `at`. That closes the case, unless a member has
@@ -269,7 +276,7 @@ impl Node {
 
     pub(crate) fn record_verdict(&mut self, now: Moment, verdict: Verdict, rule: Rule) {
         if self.last.verdict != verdict {
-            self.last.since = now;
+            (self.last.since, self.agent_notice_at) = (now, None);
         }
         (self.last.verdict, self.last.rule) = (verdict, rule);
     }
@@ -360,6 +367,26 @@ impl Node {
     /// Whether a drain may have been under way at `time`, and still may be.
     pub(crate) fn was_draining_at(&self, time: Moment) -> bool {
         self.draining_since.is_some_and(|since| since <= time)
+    }
+
+    /// Why its current problem is planned, if it is. `began` is the start of the evidence, where that is known.
+    /// A controller may cordon or remove a node because it has failed.
+    pub(crate) fn plan(&self, began: Option<Moment>) -> Option<Plan> {
+        let since = self.planned_since?;
+        let is_problem = !matches!(self.last.verdict, Verdict::Alive | Verdict::Unmonitored);
+        let verdict_since = is_problem.then_some(self.last.since);
+        let began = began
+            .or(self.confirmed_at())
+            .or(self.suspected_at())
+            .or(verdict_since);
+        self.seen
+            .plan()
+            .filter(|_| began.is_none_or(|began| since <= began))
+    }
+
+    /// Whether an operator expects its outage, or has acknowledged it with a hold.
+    pub(crate) fn is_excused(&self) -> bool {
+        self.seen.hold || self.plan(None).is_some()
     }
 
     /// Whether its kubelet may be running, and has not had the time to show that.

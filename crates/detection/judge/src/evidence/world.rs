@@ -317,6 +317,38 @@ impl Census {
         }
     }
 
+    /// The counts that trip breakers, as they would be without the planned outages.
+    pub(crate) fn without_planned(&self, now: Moment, nodes: &Nodes) -> Self {
+        let mut rest = Self {
+            monitored: self.monitored,
+            silence_confirmed: self.silence_confirmed,
+            left: self.left,
+            left_recently: self.left_recently,
+            seen: self.seen,
+            ..Self::default()
+        };
+        let subtract =
+            |count: &mut usize, is_counted| *count = count.saturating_sub(usize::from(is_counted));
+        let planned = nodes.values().filter(|node| node.is_excused());
+        for node in planned.filter(|node| node.is_monitored(now)) {
+            let has_left = node.contact.has_left();
+            subtract(
+                &mut rest.silence_confirmed,
+                node.confirmed_at().is_within(now, GRADED_WITHIN),
+            );
+            subtract(
+                &mut rest.left_recently,
+                node.contact.left_at().is_within(now, ALL_LEFT_WITHIN),
+            );
+            subtract(&mut rest.left, has_left);
+            rest.seen.of = rest
+                .seen
+                .of
+                .saturating_sub(u32::from(!has_left && !node.is_alive(now)));
+        }
+        rest
+    }
+
     /// The number of nodes that count towards the quorum.
     pub(crate) fn population(&self) -> usize {
         self.heard.total

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use swimlet_protocol::Moment;
 
+use crate::interface::node::Plan;
 use crate::interface::verdict::{Rule, Verdict};
 use crate::rules::waits::Wait;
 
@@ -18,6 +19,8 @@ pub struct Account {
     pub cause: Option<Cause>,
     /// When the evidence of a failure began.
     pub began: Option<Moment>,
+    /// Why the problem is planned. That needs the node to have been so when it began, and still to be.
+    pub plan: Option<Plan>,
     /// The furthest step so far.
     pub done: Done,
     /// What the next step waits for.

@@ -45,6 +45,8 @@ pub struct NodeSeen {
     pub cordoned: bool,
     /// Whether it is being removed: a deletion timestamp, or an autoscaler's deletion taint.
     pub deleting: bool,
+    /// Whether its cloud has announced that it takes the machine back.
+    pub reclaimed: bool,
     /// The KEP-5683 conditions that are True on it. A kubelet's `Ready=False` that announces a
     /// shutdown counts as [`Lifecycle::GracefulNodeShutdownInProgress`].
     pub lifecycle: Vec<Lifecycle>,
@@ -95,7 +97,50 @@ pub enum Lifecycle {
     MaintenanceInProgress,
 }
 
+/// Why a node's outage would be planned. Of several, the first in this order applies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Plan {
+    /// It has a hold.
+    Hold,
+    /// Its cloud is taking the machine back.
+    Reclaim,
+    /// It is unschedulable.
+    Cordon,
+    /// It has the condition `MaintenanceInProgress`. The other conditions precede the work, or outlast it.
+    Maintenance,
+    /// It is being removed.
+    Removal,
+}
+
+impl Plan {
+    /// Returns the name in metrics, `/v1` and the history.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Hold => "hold",
+            Self::Reclaim => "reclaim",
+            Self::Cordon => "cordon",
+            Self::Maintenance => "maintenance",
+            Self::Removal => "removal",
+        }
+    }
+}
+
 impl NodeSeen {
+    /// Returns why an outage that began now would be planned. Alerts, metrics and the history share this definition.
+    #[must_use]
+    pub fn plan(&self) -> Option<Plan> {
+        let is_in_maintenance = self.lifecycle.contains(&Lifecycle::MaintenanceInProgress);
+        let plans = [
+            (self.hold, Plan::Hold),
+            (self.reclaimed, Plan::Reclaim),
+            (self.cordoned, Plan::Cordon),
+            (is_in_maintenance, Plan::Maintenance),
+            (self.deleting, Plan::Removal),
+        ];
+        plans.into_iter().find(|it| it.0).map(|it| it.1)
+    }
+
     /// Returns the kubelet's socket addresses, one per Node address.
     pub fn kubelets(&self) -> impl Iterator<Item = SocketAddr> + '_ {
         let port = match self.kubelet_port {

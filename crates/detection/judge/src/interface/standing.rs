@@ -25,8 +25,8 @@ pub struct Standing {
     pub suspected: bool,
     /// The number of distinct members with a current failure report about the node.
     pub accusers: usize,
-    /// Whether the node is in maintenance: it has a hold or a lifecycle condition.
-    pub in_maintenance: bool,
+    /// Whether the node has a hold.
+    pub is_held: bool,
     /// When its agent was last heard.
     pub heard: Option<Moment>,
     /// A human-readable summary of the node's state.

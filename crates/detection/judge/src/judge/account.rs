@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swimlet_protocol::NodeName;
+use swimlet_protocol::{Moment, NodeName};
 
 use super::Judge;
 use super::gate::Gate;
@@ -26,9 +26,15 @@ impl Judge {
     /// Returns how long the node's kubelet has sent no heartbeat that this judge has seen.
     #[must_use]
     pub fn silent_for(&self, name: &NodeName) -> Option<Duration> {
-        let last = self.world.nodes.get(name)?.heartbeats.last_heartbeat();
+        let last = self.heard_from_kubelet(name);
         let unreported = self.unreported_for(name)?;
         Some(last.map_or(unreported, |at| unreported.min(self.now.since(at))))
+    }
+
+    /// Returns when this judge last saw a heartbeat of the node's kubelet.
+    #[must_use]
+    pub fn heard_from_kubelet(&self, name: &NodeName) -> Option<Moment> {
+        self.world.nodes.get(name)?.heartbeats.last_heartbeat()
     }
 
     /// Returns whether the node has had a [`crate::Notice::TakenBack`], and no peer has reached it since.
@@ -87,11 +93,13 @@ impl Judge {
             Awaits::Evidence => failure.and_then(time_missing),
             _ => None,
         };
+        let began = failure.map(|found| found.evidence.began);
         Account {
             health,
             verdict,
             cause: failure.and_then(|found| cause(node, found)),
-            began: failure.map(|found| found.evidence.began),
+            began,
+            plan: node.plan(began),
             done,
             awaits,
             until: left.map(|left| self.now + left),

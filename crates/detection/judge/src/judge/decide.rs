@@ -4,7 +4,7 @@
 //! node, so the judge withdraws one by sending a decision that writes nothing.
 
 use super::Judge;
-use crate::constants::IN_TREE_GRACE;
+use crate::constants::{AGENT_STARTS_WITHIN, IN_TREE_GRACE};
 use crate::evidence::nodes::Slot;
 use crate::evidence::state::{Node, Write, WriteState};
 use crate::facts::{Facts, Reachability};
@@ -64,7 +64,7 @@ impl Judge {
         let (node, (verdict, rule)) = (&self.world.nodes[slot], new);
         let last = node.last();
         if last.verdict == verdict && (verdict != Verdict::Withheld || last.rule == rule) {
-            return;
+            return self.report_late_agent(slot);
         }
         // Every node starts as Unmonitored, so its change to Alive is not reported.
         let is_first_answer = last.verdict == Verdict::Unmonitored && verdict == Verdict::Alive;
@@ -72,11 +72,28 @@ impl Judge {
             return self.world.nodes[slot].record_verdict(self.now, verdict, rule);
         }
         let decision = decision(node, new, self.evidence(node, facts, ruling));
+        // After a boot, the kubelet answers before it has started the agent.
+        let is_booting = verdict == Verdict::AgentMissing
+            && (last.verdict == Verdict::Withheld
+                || node.was_down_since(self.now.before(AGENT_STARTS_WITHIN)));
         // The failure of a Node that is being removed needs no operator.
-        if !node.seen.deleting {
+        let needs_operator = !node.seen.deleting;
+        if needs_operator && !is_booting {
             self.outbox.notify(notice(&decision));
         }
-        self.emit(slot, decision);
+        if self.emit(slot, decision) && needs_operator && is_booting {
+            self.world.nodes[slot].agent_notice_at = Some(self.now + AGENT_STARTS_WITHIN);
+        }
+    }
+
+    /// Tells operators of an agent that has not started after its host's return.
+    fn report_late_agent(&mut self, slot: Slot) {
+        let node = &mut self.world.nodes[slot];
+        let is_due = node.agent_notice_at.take_if(|at| *at <= self.now).is_some();
+        if is_due && self.leadership.is_leader() {
+            let node = node.name().clone();
+            self.outbox.notify([Notice::AgentMissing { node }]);
+        }
     }
 
     /// Withdraws the node's queued decision if the judge would not make it now.

@@ -86,7 +86,7 @@ impl Judge {
             since: node.last().since,
             suspected: node.case.is_some(),
             accusers: node.case.iter().flat_map(Suspicion::accusers).count(),
-            in_maintenance: node.seen.hold || node.seen.deleting || !node.seen.lifecycle.is_empty(),
+            is_held: node.seen.hold,
             heard: node.contact.heard_at(),
             summary,
             account: self.account(node, found.as_ref()),

@@ -126,16 +126,20 @@ impl Judge {
 
     /// Returns a sentence for the node's summary.
     pub(super) fn describe_pod_mark(&self, node: &Node, mark: PodMark) -> String {
-        let are = if mark.is_enforced { "are" } else { "would be" };
+        let step = if mark.is_enforced {
+            "So far only its replicas may be marked"
+        } else {
+            "Only its replicas would be marked"
+        };
         let left = self.delay_left(node, mark).as_secs_f64().ceil();
         if node.marks.is_marking_all_pods() {
             "All its pods are being marked; the Node waits for them.".to_owned()
         } else if left > 0.0 {
             let pod = self.waiting_pod(&node.seen.node.name);
             let cause = pod.map(|pod| format!(" ({pod})")).unwrap_or_default();
-            format!("Only its replicas {are} marked; the Node follows in {left} s{cause}.")
+            format!("{step}; the Node follows in {left} s{cause}.")
         } else {
-            format!("Only its replicas {are} marked; the Node's delay has ended.")
+            format!("{step}; the Node's delay has ended.")
         }
     }
 

@@ -69,7 +69,7 @@ impl Judge {
         let change = ready_change(node.seen.ready.as_ref(), seen.ready.as_ref());
         node.seen = seen;
         node.track_shutdown(self.now);
-        node.track_drain(self.now);
+        node.track_work(self.now);
         match change {
             ReadyChange::Same => {}
             ReadyChange::Heartbeat => self.on_status_report(slot),

@@ -198,7 +198,11 @@ fn the_node_is_marked_when_the_delay_ends() {
     let mut cluster = after_a_crash(Mode::Enforce);
     let standing = cluster.judge.standing(&node_name("n3")).unwrap();
     assert!((secs(30)..secs(32)).contains(&standing.node_mark_in.unwrap()));
-    assert!(standing.summary.starts_with("Only its replicas are marked"));
+    assert!(
+        standing
+            .summary
+            .starts_with("So far only its replicas may be marked")
+    );
     cluster.run(secs(29));
     assert!(may_mark_pods(&cluster) && cluster.node_marks() == 0);
     cluster.run(secs(4));

@@ -552,6 +552,7 @@ impl FakeCluster {
             hold: host.hold,
             cordoned: host.cordoned,
             deleting: host.deleting,
+            reclaimed: false,
             lifecycle: host.lifecycle.clone(),
             agentless: host.has_opted_out,
         }

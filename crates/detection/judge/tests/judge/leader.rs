@@ -104,13 +104,8 @@ fn a_node_being_removed_is_marked_without_a_notice() {
         [(Verdict::AgentMissing, Rule::PortAnswers)]
     );
     assert!(cluster.writes.is_empty() && cluster.notices.is_empty());
-    assert!(
-        cluster
-            .judge
-            .standing(&node_name("n3"))
-            .unwrap()
-            .in_maintenance
-    );
+    let standing = cluster.judge.standing(&node_name("n3")).unwrap();
+    assert_eq!(standing.account.plan, Some(swimlet_judge::Plan::Removal));
 
     cluster.host("n4").deleting = true;
     cluster.send_node("n4");

@@ -24,6 +24,7 @@ mod leader;
 mod mass_failure;
 mod membership;
 mod objection;
+mod planned;
 mod pod_orders;
 mod policy;
 mod process_pause;

@@ -57,6 +57,7 @@ fn node(index: u8, address: u8) -> NodeSeen {
         hold: false,
         cordoned: false,
         deleting: false,
+        reclaimed: false,
         lifecycle: Vec::new(),
         agentless: false,
     }

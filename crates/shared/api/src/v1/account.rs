@@ -16,6 +16,12 @@ pub struct Account {
     pub cause: String,
     /// How long ago the failure began; null if that is not known.
     pub for_ms: Option<u64>,
+    /// Why the outage is planned, as in the history; empty if it is not.
+    pub plan: String,
+    /// What it has cost so far; null if that is not known.
+    pub cost: Option<super::cost::Cost>,
+    /// The same in words.
+    pub cost_summary: Option<String>,
     /// What is marked: `no`, `replicas` or `node`. What observe mode only reported does not count.
     #[cfg_attr(test, schemars(with = "String"))]
     pub marked: Marked,

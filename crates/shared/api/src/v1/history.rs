@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::cost::Cost;
+
 /// The ConfigMap that stores the record, in the aggregators' namespace.
 pub const CONFIG_MAP: &str = "swimlet-history";
 /// Its entry. The name carries the version of the format.
@@ -24,8 +26,44 @@ pub struct History {
     pub incidents: Vec<Incident>,
     /// Totals of the other incidents, by UTC day. The first also covers all earlier days.
     pub days: Vec<Totals>,
+    /// The latest 50 pauses, 50 holds and 50 times without a leader, oldest first.
+    pub periods: Vec<Period>,
     /// Why the leader cannot store the record.
     pub error: Option<String>,
+}
+
+/// A time in which swimlet could not mark some or all nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Period {
+    /// `pause`, `hold`, or `gap`: no leader with a current view of the Nodes watched for over 5 s.
+    #[cfg_attr(test, schemars(with = "String"))]
+    pub kind: PeriodKind,
+    /// The node of a hold; otherwise empty.
+    pub node: String,
+    /// When a leader first saw it, or the start of a gap, as Unix time.
+    pub from_ms: u64,
+    /// Its end; null while it lasts.
+    pub until_ms: Option<u64>,
+    /// The operator's reason for a pause or a hold.
+    pub reason: String,
+}
+
+/// Why swimlet could not mark nodes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum PeriodKind {
+    /// An operator had paused it.
+    Pause,
+    /// One node had a hold.
+    Hold,
+    /// No leader watched.
+    Gap,
+    /// Anything else.
+    #[default]
+    #[serde(other)]
+    Unknown,
 }
 
 /// An outage in which swimlet marked a node or its replicas, would have or suppressed that, or Kubernetes marked it.
@@ -49,14 +87,18 @@ pub struct Incident {
     pub rule: String,
     /// `silent` (the host fell silent without notice), `hang`, `shutdown`, `kubelet` or `api`; empty if not known.
     pub cause: String,
-    /// Whether the node was cordoned, in maintenance or being removed when it began.
+    /// Whether the node was cordoned, on hold, in maintenance, being removed or reclaimed before it failed.
     pub planned: bool,
+    /// Which of these: `hold`, `reclaim`, `cordon`, `maintenance` or `removal`. Empty if it is not known.
+    pub plan: String,
     /// False if swimlet only would have marked.
     pub enforced: bool,
     /// When swimlet took the first step, which marks the node's replicas if it has any.
     pub marked_ms: Option<u64>,
     /// When the first pod was NotReady by swimlet's patch; null if it patched none.
     pub pods_left_ms: Option<u64>,
+    /// What it cost; null if that is not known.
+    pub cost: Option<Cost>,
     /// When swimlet had restored the replicas; null if it restored none.
     pub pods_restored_ms: Option<u64>,
     /// When swimlet marked the Node.
@@ -121,6 +163,8 @@ pub struct Totals {
     pub covered_ms: u64,
     /// Marks of live nodes.
     pub live: u64,
+    /// Planned outages. Of the other counts, only `live` and `detected` include them.
+    pub planned: u64,
     /// Failures.
     pub failures: u64,
     /// Brief outages.
@@ -129,7 +173,7 @@ pub struct Totals {
     pub unknown: u64,
     /// Failures that swimlet marked.
     pub detected: u64,
-    /// The lead of its first mark over Kubernetes in those.
+    /// How much sooner than with Kubernetes the first pod left, in the unplanned ones.
     pub gained_ms: u64,
     /// The part of that lead which is estimated.
     pub estimated_ms: u64,
@@ -170,6 +214,19 @@ impl Incident {
     }
 }
 
+/// Returns the reason for a planned outage in words.
+#[must_use]
+pub fn describe_plan(plan: &str) -> &str {
+    match plan {
+        "hold" => "on hold",
+        "reclaim" => "reclaimed",
+        "cordon" => "cordoned",
+        "maintenance" => "in maintenance",
+        "removal" => "being removed",
+        _ => plan,
+    }
+}
+
 pub(super) fn describe_cause(cause: &str) -> &str {
     match cause {
         "silent" => "silent host",
@@ -186,6 +243,7 @@ impl Totals {
         for (sum, more) in [
             (&mut self.covered_ms, later.covered_ms),
             (&mut self.live, later.live),
+            (&mut self.planned, later.planned),
             (&mut self.failures, later.failures),
             (&mut self.brief, later.brief),
             (&mut self.unknown, later.unknown),
@@ -204,20 +262,22 @@ impl Totals {
         let mut one = Self::default();
         match incident.outcome {
             Outcome::Live => one.live = 1,
+            _ if incident.planned => one.planned = 1,
             Outcome::Failure => one.failures = 1,
             Outcome::Brief => one.brief = 1,
             Outcome::Unknown => one.unknown = 1,
         }
-        if incident.outcome == Outcome::Brief && incident.node_marked_ms.is_some() {
+        if one.brief > 0 && incident.node_marked_ms.is_some() {
             one.longest_brief_ms = incident.away_ms.unwrap_or(FAILURE_MS);
         }
-        if let (Outcome::Failure, Some(marked)) = (incident.outcome, incident.marked_ms) {
+        one.detected =
+            u64::from(incident.outcome == Outcome::Failure && incident.marked_ms.is_some());
+        if let (1, Some(left)) = (one.failures, incident.pods_left_ms) {
             // Kubernetes marks no Node that swimlet has marked, or that reboots quickly.
             let estimate = incident.away_ms.unwrap_or(FAILURE_MS).min(FAILURE_MS);
             let without_swimlet = incident.kubernetes_ms.unwrap_or(estimate);
-            one.detected = 1;
             one.gained_ms =
-                without_swimlet.saturating_sub(marked.saturating_add(incident.unwatched_ms));
+                without_swimlet.saturating_sub(left.saturating_add(incident.unwatched_ms));
             if incident.kubernetes_ms.is_none() {
                 one.estimated_ms = one.gained_ms;
             }

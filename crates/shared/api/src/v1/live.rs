@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::account::Account;
-use super::{EdgeStatus, RefusedPod, Writes};
+use super::{EdgeStatus, Holds, RefusedPod, Writes};
 
 /// The whole response of `/v1/live`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -79,6 +79,8 @@ pub struct Head {
     pub profile: String,
     /// Why writes are paused, if they are.
     pub paused: Option<String>,
+    /// The nodes on hold.
+    pub holds: Holds,
     /// Circuit breakers that have tripped.
     pub brakes: Vec<String>,
     /// How many nodes lack proof of life from a shared cause; null unless there is one.
@@ -132,6 +134,8 @@ pub struct Episode {
     pub cause: String,
     /// What was marked and restored, in words.
     pub outcome: Option<String>,
+    /// What they cost together, in words; null if that is not known.
+    pub cost: Option<String>,
     /// When the first began.
     pub first_ms_ago: u64,
     /// When the last began.

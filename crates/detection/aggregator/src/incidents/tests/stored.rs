@@ -46,7 +46,9 @@ async fn a_record_of_0_2_0_outlives_its_owner_whole_and_never_without_an_owner()
         for (field, value) in old["incidents"][0].as_object().unwrap() {
             assert_eq!(&new["incidents"][0][field], value, "{field}");
         }
-        assert_eq!(new["days"][0], old["days"][0]);
+        for (field, value) in old["days"][0].as_object().unwrap() {
+            assert_eq!(&new["days"][0][field], value, "{field}");
+        }
         map.metadata.owner_references.unwrap().remove(0).uid
     };
     assert_eq!(owner_after_sync().await, "deleted");
@@ -62,4 +64,69 @@ async fn a_record_of_0_2_0_outlives_its_owner_whole_and_never_without_an_owner()
     );
     delete(CONFIG_MAP).await;
     assert_eq!(owner_after_sync().await, settings);
+}
+
+/// The fields that release 0.6.0 added to an incident. Release 0.5.0 stores those of 0.2.0.
+const ADDED_IN_0_6_0: &str = r#"{"rule":"NoPacketFromHost","cause":"silent","planned":true,"pods_left_ms":4300,
+"pods_restored_ms":9000,"unwatched_ms":7,"ending":"rebooted"}"#;
+
+/// Release 0.6.0 ignores unknown fields, so it opens a record in which its own are unchanged.
+#[test]
+fn a_record_of_0_6_0_opens_whole_and_keeps_its_fields_beside_the_new_ones() {
+    let mut old: Value = serde_json::from_str(OF_0_2_0).unwrap();
+    let added: serde_json::Map<_, _> = serde_json::from_str(ADDED_IN_0_6_0).unwrap();
+    old["incidents"][0].as_object_mut().unwrap().extend(added);
+    let mut record = History::parse(&[("v1.json".to_owned(), old.to_string())].into()).unwrap();
+    record.incidents[0].cost = Some(Default::default());
+    record.periods.push(Default::default());
+    let new = json!(record);
+    for part in ["/incidents/0", "/days/0"] {
+        for (field, value) in old.pointer(part).unwrap().as_object().unwrap() {
+            assert_eq!(&new.pointer(part).unwrap()[field], value, "{field}");
+        }
+    }
+}
+
+#[test]
+fn the_largest_record_fits_a_config_map() {
+    let (year_ms, long) = (400 * 24 * HOUR_MS, |length| "n".repeat(length));
+    let outcomes = catalogue::POD_OUTCOMES.iter();
+    let waited = Value::from_iter(outcomes.map(|reason| (*reason, 100)));
+    let incident = json!({
+        "node": long(253), "uid": long(36), "zone": long(63), "boot_id": "\"".repeat(64), "began_ms": 480_000 * HOUR_MS,
+        "verdict": "HeartbeatSilent", "rule": "PortDeadAndHeartbeatsSilent", "cause": "shutdown", "plan": "maintenance",
+        "marked_ms": year_ms, "pods_left_ms": year_ms, "pods_restored_ms": year_ms, "node_marked_ms": year_ms,
+        "kubernetes_ms": year_ms, "away_ms": year_ms, "unwatched_ms": year_ms, "ending": "returned", "outcome": "failure",
+        "cost": { "left_early": 100, "waited": waited, "lost_services": 100, "lost_service_names": vec![long(127); 3] },
+    });
+    let fields = json!(Totals::default());
+    let day = Value::from_iter(
+        fields
+            .as_object()
+            .unwrap()
+            .keys()
+            .map(|field| (field, 480_000 * HOUR_MS)),
+    );
+    let record = json!({ "incidents": vec![incident; INCIDENTS_MAX], "days": vec![day; DAYS_MAX] });
+    let mut record: History = from_value(record).unwrap();
+    for index in 1..1_000 {
+        let (now_ms, reason) = (
+            480_000 * HOUR_MS + index,
+            format!("{index:03}{}", "\u{10000}".repeat(1_000)),
+        );
+        let restrictions = [
+            (None, reason.clone()),
+            (Some(long(253).parse().unwrap()), reason),
+        ];
+        super::super::periods::Restrictions::default().follow(
+            &mut record.periods,
+            now_ms,
+            &restrictions,
+            &[].into(),
+        );
+        super::super::periods::add_gap(&mut record.periods, now_ms, now_ms + HOUR_MS);
+    }
+    assert_eq!(record.periods.len(), 150);
+    let bytes = serde_json::to_string(&record).unwrap().len();
+    assert!((900_000..1 << 20).contains(&bytes), "{bytes}");
 }

@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use swimlet_api::v1::account::{Health, Marked};
 use swimlet_api::v1::history::Ending;
-use swimlet_judge::{Config, Input, Judge, Mode, ReadyStatus};
+use swimlet_judge::{Config, Input, Judge, Mode, Plan, ReadyStatus};
 use swimlet_protocol::MemberKey;
 
 use super::*;
@@ -22,7 +22,12 @@ fn detected() -> News {
 
 /// A judge that has only just seen the Ready node `a`.
 fn new_judge() -> Judge {
+    judge_with(|_| ())
+}
+
+fn judge_with(change: fn(&mut swimlet_judge::NodeSeen)) -> Judge {
     let mut seen = explained("", Verdict::Alive).seen;
+    change(&mut seen);
     (seen.node, seen.ready.as_mut().unwrap().status) = (node("a"), ReadyStatus::True);
     let mut judge = Judge::new(Moment::ORIGIN, Config::new(MemberKey(2)));
     judge.handle(Moment::ORIGIN, Input::Node(seen));
@@ -38,21 +43,15 @@ impl World {
         }
     }
 
-    fn problems(&self) -> Problems {
-        self.problems_if(false)
+    pub(super) fn problems(&self) -> Problems {
+        self.problems_if(|_| ())
     }
 
-    fn problems_if(&self, is_planned: bool) -> Problems {
-        let (judge, mut all) = (new_judge(), Problems::default());
+    fn problems_if(&self, change: fn(&mut swimlet_judge::NodeSeen)) -> Problems {
+        let (judge, mut all) = (judge_with(change), Problems::default());
         let standing = judge.standings().next().unwrap();
         let node = (&standing, judge.node(&standing.node.name).unwrap());
-        all.add(
-            self.accounts(&judge),
-            node,
-            false,
-            || Mode::Enforce,
-            || is_planned,
-        );
+        all.add(self.accounts(&judge), node, false, || Mode::Enforce);
         all
     }
 
@@ -98,11 +97,46 @@ fn a_new_leader_tells_a_node_as_down_before_its_judge_knows() {
         (told.health, told.marked, told.for_ms, &*told.cause),
         expected
     );
-    let labels = ["Unreachable", "silent", "replicas", "false"];
+    let down = &world.problems().down[0];
+    let labels = ["Unreachable", "silent", "replicas"];
     assert_eq!(
-        world.problems().down,
-        [(world.seconds_ago(21), node("a").name, labels)]
+        (down.since, down.labels, down.plan),
+        (world.seconds_ago(21), labels, None)
     );
+}
+
+#[test]
+fn an_account_claims_marked_replicas_only_once_a_patch_is_stored() {
+    let (mut world, judge) = (World::new(), new_judge());
+    let standing = judge.standings().next().unwrap();
+    world.fail("a", "z", by(WriteOutcome::PodsOnly));
+    for expected in ["no pod is marked so far", "only its replicas are marked"] {
+        world.run(1);
+        let summary = world.accounts(&judge).report(&standing).unwrap().summary;
+        assert!(summary.starts_with(expected), "{summary}");
+        world.mark_pod(MarkReason::Replica);
+    }
+}
+
+#[test]
+fn a_marked_node_whose_kubelet_is_back_awaits_no_evidence() {
+    let mut world = World::new();
+    world.fail("a", "z", by(WriteOutcome::Written));
+    world.run(60);
+    let mut judge = new_judge();
+    let mut seen = judge.node(&node("a").name).unwrap().clone();
+    seen.ready.as_mut().unwrap().heartbeat = Some(1);
+    judge.handle(world.now(), Input::Node(seen));
+    let mut standing = judge.standings().next().unwrap();
+    (standing.account.health, standing.account.awaits) =
+        (swimlet_judge::Health::Down, swimlet_judge::Awaits::Evidence);
+    for (seconds, health) in [(1, Health::Impaired), (10, Health::Down)] {
+        world.run(seconds);
+        assert_eq!(
+            world.accounts(&judge).report(&standing).unwrap().health,
+            health
+        );
+    }
 }
 
 #[test]
@@ -122,16 +156,40 @@ fn the_record_calls_no_node_down_whose_kubelet_sends_heartbeats() {
 
 #[test]
 fn an_outage_is_planned_only_if_it_was_at_its_start_and_still_is() {
-    for (was, is, label) in [
-        (true, true, "true"),
-        (true, false, "false"),
-        (false, true, "false"),
+    let cordon = Some(Plan::Cordon);
+    let changes: [fn(&mut swimlet_judge::NodeSeen); 3] =
+        [|_| (), |it| it.cordoned = true, |it| it.hold = true];
+    for (was, change, plan, state) in [
+        (cordon, 1, cordon, "planned"),
+        (cordon, 0, None, "unwritten"),
+        (None, 1, None, "unwritten"),
+        (None, 2, None, "hold"),
     ] {
         let mut world = World::with_outage();
-        world.marks[0].1.is_planned = was;
+        world.marks[0].1.plan = was;
         world.run(5);
-        assert_eq!(world.problems_if(is).down[0].2[3], label, "{was} {is}");
+        let all = world.problems_if(changes[change]);
+        let found = (
+            all.down[0].plan,
+            all.down[0].is_held,
+            all.problems[0].2[1],
+            all.failures.len(),
+        );
+        assert_eq!(
+            found,
+            (plan, change == 2, state, usize::from(plan.is_none()))
+        );
     }
+}
+
+#[test]
+fn a_hold_is_a_finding_once_its_node_is_healthy() {
+    let mut world = World::with_outage();
+    let is_found = |world: &World| !world.problems_if(|it| it.hold = true).findings.is_empty();
+    world.run(5);
+    assert!(!is_found(&world));
+    world.returns_after(100);
+    assert!(is_found(&world) && world.problems().findings.is_empty());
 }
 
 #[test]
@@ -181,11 +239,13 @@ fn a_new_leader_counts_no_node_of_a_lost_zone_again() {
 fn a_pause_has_the_times_of_its_replicas_and_is_listed_for_four_minutes() {
     let mut world = World::new();
     world.fail("a", "z", by(WriteOutcome::PodsOnly));
-    world.pods.push((node("a"), world.now(), false));
+    world.mark_pod(MarkReason::Replica);
     world.run(4);
     world.reconnect();
     world.run(1);
-    world.pods.push((node("a"), world.now(), true));
+    world
+        .pods
+        .push((node("a"), world.now(), PodChange::Restore));
     let incident = world.incident();
     let times = [
         incident.pods_left_ms,
@@ -261,7 +321,9 @@ fn a_suppressed_mark_is_an_incident_without_a_detection_or_a_gain() {
 
 #[test]
 fn a_time_without_a_control_plane_is_no_gain() {
-    let mut world = World::with_outage();
+    let mut world = World::new();
+    world.fail("a", "z", by(WriteOutcome::PodsOnly));
+    world.mark_pod(MarkReason::Replica);
     world.run(5);
     world.skip(300);
     world.run(40);

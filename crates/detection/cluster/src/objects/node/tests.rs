@@ -181,3 +181,16 @@ fn swimlets_mark_is_distinguished_from_the_in_tree_controllers() {
     assert!(condition("KubeletUnresponsive"));
     assert!(!condition("NodeStatusUnknown"));
 }
+
+#[test]
+fn a_clouds_notice_is_a_reclaim_and_a_spot_label_is_none() {
+    let plan = |patch| node(&patch).seen(&"test".parse().unwrap()).unwrap().plan();
+    for key in RECLAIM_TAINTS {
+        let tainted = json!({"spec": {"taints": [{"key": key, "effect": "NoSchedule"}]}});
+        assert_eq!(plan(tainted), Some(swimlet_judge::Plan::Reclaim));
+    }
+    assert_eq!(
+        plan(json!({"metadata": {"labels": {"cloud.google.com/gke-spot": "true"}}})),
+        None
+    );
+}

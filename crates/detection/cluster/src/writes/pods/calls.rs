@@ -36,8 +36,20 @@ pub(crate) async fn list(
     not_older_than: u64,
     selectors: &PodSelectors,
 ) -> Result<(Vec<Pod>, u64), Fault> {
+    let unfinished = ",status.phase!=Succeeded,status.phase!=Failed";
+    list_with(client, node, unfinished, not_older_than, selectors).await
+}
+
+/// Like [`list`], with any further terms of the field selector.
+pub(super) async fn list_with(
+    client: &Client,
+    node: &NodeRef,
+    terms: &str,
+    not_older_than: u64,
+    selectors: &PodSelectors,
+) -> Result<(Vec<Pod>, u64), Fault> {
     let name = node.name.as_str();
-    let fields = format!("spec.nodeName={name},status.phase!=Succeeded,status.phase!=Failed");
+    let fields = format!("spec.nodeName={name}{terms}");
     let params = ListParams::default().fields(&fields);
     let params = (params.at(&not_older_than.to_string())).matching(VersionMatch::NotOlderThan);
     let list: List<PodView> =

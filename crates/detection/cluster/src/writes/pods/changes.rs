@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Mutex;
 
+use swimlet_client::PodChange;
 use swimlet_judge::{NODES_MAX, NodeRef};
 use swimlet_protocol::lock;
 use tokio::time::Instant;
@@ -12,8 +13,8 @@ use tokio::time::Instant;
 pub struct PodsChanged {
     /// The node that runs it.
     pub node: NodeRef,
-    /// Its Ready condition now.
-    pub are_ready: bool,
+    /// What became of it.
+    pub change: PodChange,
     /// When the patch was stored.
     pub at: Instant,
 }
@@ -23,17 +24,13 @@ pub struct PodsChanged {
 pub(crate) struct Changes(Mutex<VecDeque<PodsChanged>>);
 
 impl Changes {
-    pub(super) fn push(&self, node: &NodeRef, are_ready: bool) {
+    pub(super) fn push(&self, node: &NodeRef, change: PodChange) {
         let mut changes = lock(&self.0);
         if changes.len() == NODES_MAX {
             changes.pop_front();
         }
         let (node, at) = (node.clone(), Instant::now());
-        changes.push_back(PodsChanged {
-            node,
-            are_ready,
-            at,
-        });
+        changes.push_back(PodsChanged { node, change, at });
     }
 
     pub(crate) fn take(&self) -> Vec<PodsChanged> {

@@ -183,7 +183,7 @@ fn record_pods_only(context: &MarkContext, begun: &Begun, mode: Mode) {
             tracing::warn!(
                 node,
                 episode,
-                "marking the node's replicas NotReady: {message}"
+                "the node has failed, so its replicas may leave their Services: {message}"
             );
             EventContent::pods_only(&message)
         }
