@@ -477,8 +477,9 @@ spec:
   policyName: swimlet-endpoints
   validationActions: [Deny]
 ---
-# `helm uninstall` and `kubectl delete` print this warning, because they delete the Deployment before the policy. Unlike
+# `helm uninstall` and `kubectl delete` print this warning, because they delete the ConfigMap before the policy. Unlike
 # a Helm hook, it needs no pod and no further permission, leaves nothing behind, and cannot fail an uninstall.
+# The leader annotates the ConfigMap, so that a cluster with default Leases gets no warning.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -490,18 +491,18 @@ spec:
     namespaceSelector: {}
     objectSelector: {}
     resourceRules:
-      - apiGroups: [apps]
+      - apiGroups: [""]
         apiVersions: ["*"]
         operations: [DELETE]
-        resources: [deployments]
-        resourceNames: [swimlet-aggregator]
+        resources: [configmaps]
+        resourceNames: [swimlet-ca]
         scope: "*"
   validations:
     - message: >-
-        this is only a reminder, and the deletion goes on. If node Leases are slow or off, restore them now, and then
-        the controller managers' grace period and liveness source. Otherwise a failed node stays Ready for minutes, or
-        for ever with --node-liveness-source=external. See docs/operate/upgrade.md#uninstall
-      expression: "false"
+        this is only a reminder, and the deletion goes on. Before swimlet is gone, restore node Leases that are slow or
+        off, and then the controller managers' grace period and liveness source. Otherwise a failed node stays Ready for
+        minutes, or for ever with --node-liveness-source=external. See docs/operate/upgrade.md#uninstall
+      expression: oldObject.metadata.?annotations[?'swimlet.dev/leases'].orValue('') == 'default'
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

@@ -31,6 +31,7 @@ mod request_view;
 mod reverts;
 mod sample;
 mod suspect;
+mod uninstall;
 mod units;
 mod view;
 
@@ -180,6 +181,11 @@ pub async fn run(
         ..http::Sources::new(&aggregator, identity, config.profile, networks)
     };
     let record = record_incidents(&sources, &reviewer, &config.lease_namespace, &mut tasks);
+    if let Some(name) = &config.seeds_config_map {
+        let (namespace, kube) = (config.lease_namespace.clone(), aggregator.kube.clone());
+        let annotate = uninstall::annotate(reviewer.clone(), namespace, name.to_string(), kube);
+        tasks.spawn_until_stop("uninstall reminder", annotate);
+    }
     let auth = Authorizer::new(reviewer, config.lease_namespace.clone());
     v1.set(http::router(sources, auth));
     let (kube, member) = (aggregator.kube.clone(), aggregator.member.clone());

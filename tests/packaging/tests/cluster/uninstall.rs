@@ -8,7 +8,7 @@ use swimlet_rig::{Component, ControlPlane, Options, User, eventually};
 
 use super::{path, run_helm};
 
-const WARNING: &str = "If node Leases are slow or off, restore them";
+const WARNING: &str = "restore node Leases that are slow or off";
 
 /// Runs Helm or kubectl, which must succeed, and returns whether it printed the warning.
 async fn warns(cluster: &ControlPlane, mut command: Command, line: &str) -> bool {
@@ -23,7 +23,7 @@ async fn warns(cluster: &ControlPlane, mut command: Command, line: &str) -> bool
 
 /// The API server loads a changed policy within a second or so.
 async fn wait_for_policy(cluster: &ControlPlane) {
-    let line = "-n swimlet-system delete deployment swimlet-aggregator --dry-run=server";
+    let line = "-n swimlet-system delete configmap swimlet-ca --dry-run=server";
     let is_loaded = async || {
         let kubectl = Component::Kubectl.command().unwrap();
         Ok(warns(cluster, kubectl, line).await.then_some(()))
@@ -34,7 +34,7 @@ async fn wait_for_policy(cluster: &ControlPlane) {
 
 /// No node exists, so no pod can help.
 #[tokio::test]
-async fn every_uninstall_warns_and_none_is_refused() {
+async fn an_uninstall_warns_unless_leases_are_default_and_is_never_refused() {
     let cluster = &ControlPlane::start(Options::machine()).await.unwrap();
     let uninstalls = async || {
         wait_for_policy(cluster).await;
@@ -49,6 +49,18 @@ async fn every_uninstall_warns_and_none_is_refused() {
     let upgrade = "upgrade swimlet daemonset -n swimlet-system --set=mode=enforce";
     assert!(!warns(cluster, helm().unwrap(), upgrade).await);
     uninstalls().await;
+
+    for (leases, is_warned) in [("default", false), ("reduced", true)] {
+        run_helm(cluster, "install", &[]).await;
+        wait_for_policy(cluster).await;
+        cluster
+            .kubectl(&format!(
+                "-n swimlet-system annotate configmap swimlet-ca swimlet.dev/leases={leases}"
+            ))
+            .await;
+        let line = "uninstall swimlet -n swimlet-system";
+        assert_eq!(warns(cluster, helm().unwrap(), line).await, is_warned);
+    }
 
     // Nothing can be created in a terminating namespace, and no controller empties this one.
     run_helm(cluster, "install", &[]).await;
