@@ -1,5 +1,6 @@
 # Unit tests of alerts.yaml: `promtool test rules alerts.test.yaml`. Each series has one value every 30 s.
 # Each alert needs a case in which it fires and one in which it does not.
+# Series without the label `held`, and breakers without `swimlet_brake_planned`, are those of 0.6.0.
 rule_files:
   - alerts.yaml
 evaluation_interval: 30s
@@ -297,37 +298,19 @@ tests:
               summary: "Node n4 has failed, and nothing has marked it"
               description: "Its pods may still get traffic, and it may get new ones. Kubernetes leaves detection to swimlet, or has not marked the node in 15 minutes. Run `kubectl swimlet explain n4` to see why swimlet has not."
               runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletfailednodeunmarked"
-  - name: "SwimletFailedNodeUnmarked: a node on hold has been dead for 19 minutes"
+  - name: "SwimletFailedNodeUnmarked: a node on hold and a planned node stay unmarked"
     interval: 30s
     input_series:
       - series: swimlet_node_problem_start_time_seconds{cluster="east",instance="a",affected_node="n4",verdict="Unreachable",state="hold"}
-        values: "_x4 120x60"
+        values: "0x50"
+      - series: swimlet_node_problem_start_time_seconds{cluster="east",instance="a",affected_node="n5",verdict="Unreachable",state="planned"}
+        values: "0x50"
       - series: swimlet_backstop{cluster="east",instance="a",backstop="nothing"}
-        values: "1x80"
+        values: "1x50"
     alert_rule_test:
-      - eval_time: 21m
+      - eval_time: 25m
         alertname: SwimletFailedNodeUnmarked
         exp_alerts: []
-  - name: "SwimletFailedNodeUnmarked: a node on hold has been dead for 20 minutes"
-    interval: 30s
-    input_series:
-      - series: swimlet_node_problem_start_time_seconds{cluster="east",instance="a",affected_node="n4",verdict="Unreachable",state="hold"}
-        values: "_x4 120x60"
-      - series: swimlet_backstop{cluster="east",instance="a",backstop="nothing"}
-        values: "1x80"
-    alert_rule_test:
-      - eval_time: 22m
-        alertname: SwimletFailedNodeUnmarked
-        exp_alerts:
-          - exp_labels:
-              severity: critical
-              namespace: "swimlet-system"
-              cluster: "east"
-              affected_node: "n4"
-            exp_annotations:
-              summary: "Node n4 has failed, and nothing has marked it"
-              description: "Its pods may still get traffic, and it may get new ones. Kubernetes leaves detection to swimlet, or has not marked the node in 15 minutes. Run `kubectl swimlet explain n4` to see why swimlet has not."
-              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletfailednodeunmarked"
   - name: "SwimletFailedNodeUnmarked: a node is marked after 30 s, and another waits for its mark delay"
     interval: 30s
     input_series:
@@ -490,6 +473,74 @@ tests:
       - eval_time: 5m
         alertname: SwimletBrakeOn
         exp_alerts: []
+  - name: "SwimletBrakeOn: planned nodes trip every breaker, and the breakers reset"
+    interval: 30s
+    input_series:
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n1",verdict="Unreachable",cause="silent",marked="node",planned="true",held="false",alone="true"}
+        values: "_x2 60x8 stale"
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n2",verdict="Unreachable",cause="silent",marked="node",planned="true",held="false",alone="true"}
+        values: "_x2 60x8 stale"
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n3",verdict="Unreachable",cause="silent",marked="node",planned="true",held="false",alone="true"}
+        values: "_x2 60x8 stale"
+      - series: swimlet_nodes_down{cluster="east",instance="a",planned="false"}
+        values: "0x20"
+      - series: swimlet_brake_engaged{cluster="east",instance="a",brake="minority"}
+        values: "0x2 1x8 0x8"
+      - series: swimlet_brake_planned{cluster="east",instance="a",brake="minority"}
+        values: "0x2 1x8 0x8"
+      - series: swimlet_brake_engaged{cluster="east",instance="a",brake="share"}
+        values: "0x2 1x8 0x8"
+      - series: swimlet_brake_planned{cluster="east",instance="a",brake="share"}
+        values: "0x2 1x8 0x8"
+      - series: swimlet_brake_engaged{cluster="east",instance="a",brake="graded"}
+        values: "0x2 1x8 0x8"
+      - series: swimlet_brake_planned{cluster="east",instance="a",brake="graded"}
+        values: "0x2 1x8 0x8"
+      - series: swimlet_brake_engaged{cluster="east",instance="a",brake="covered-by-none"}
+        values: "0x2 1x8 0x8"
+      - series: swimlet_brake_planned{cluster="east",instance="a",brake="covered-by-none"}
+        values: "0x2 1x8 0x8"
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: SwimletBrakeOn
+        exp_alerts: []
+      - eval_time: 4m
+        alertname: SwimletManyNodesFell
+        exp_alerts: []
+      - eval_time: 4m
+        alertname: SwimletCoveredByNone
+        exp_alerts: []
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{severity="critical",alertstate="firing"}[10m])
+        eval_time: 10m
+        exp_samples: []
+  - name: "SwimletBrakeOn: another aggregator loses its peers during planned work"
+    interval: 30s
+    input_series:
+      - series: swimlet_brake_engaged{cluster="east",instance="a",brake="minority"}
+        values: "1x10"
+      - series: swimlet_brake_planned{cluster="east",instance="a",brake="minority"}
+        values: "1x10"
+      - series: swimlet_brake_engaged{cluster="east",instance="b",brake="minority"}
+        values: "1x10"
+      - series: swimlet_brake_planned{cluster="east",instance="b",brake="minority"}
+        values: "1x3 0x6"
+    alert_rule_test:
+      - eval_time: 2m30s
+        alertname: SwimletBrakeOn
+        exp_alerts: []
+      - eval_time: 3m
+        alertname: SwimletBrakeOn
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              namespace: "swimlet-system"
+              cluster: "east"
+              brake: "minority"
+            exp_annotations:
+              summary: "Circuit breaker minority has tripped: swimlet marks only nodes whose heartbeats have also stopped"
+              description: "An aggregator sees half of the nodes or fewer (minority), which is a large outage or a network partition, or a pool has reached the maxMarked of its NodeLivenessPolicy (share). While this applies to the leader, it marks an unreachable node only after its kubelet has left a heartbeat request unanswered for at least 15 s, or has sent no heartbeat for two heartbeat periods."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletbrakeon"
   - name: "SwimletManyNodesFell: a rack failed a few minutes ago"
     interval: 30s
     input_series:
@@ -516,6 +567,78 @@ tests:
       - eval_time: 12m
         alertname: SwimletManyNodesFell
         exp_alerts: []
+  - name: "SwimletManyNodesFell: live nodes trip the breaker, and then only planned nodes keep it tripped"
+    interval: 30s
+    input_series:
+      - series: swimlet_brake_engaged{cluster="east",instance="a",brake="graded"}
+        values: "0 1x20"
+      - series: swimlet_brake_planned{cluster="east",instance="a",brake="graded"}
+        values: "0x2 1x18"
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: SwimletManyNodesFell
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              namespace: "swimlet-system"
+              cluster: "east"
+            exp_annotations:
+              summary: "More than 10% of the nodes became unreachable within a minute"
+              description: "A rack, a zone or the node network may have failed. Run `kubectl swimlet status` for the nodes and what swimlet has marked."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletmanynodesfell"
+      - eval_time: 5m
+        alertname: SwimletManyNodesFell
+        exp_alerts: []
+  - name: "SwimletManyNodesFell: one of three failed nodes gets a hold at once"
+    interval: 30s
+    input_series:
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n1",verdict="Unreachable",cause="silent",marked="node",planned="false",held="false",alone="false"}
+        values: "0x8"
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n2",verdict="Unreachable",cause="silent",marked="node",planned="false",held="false",alone="false"}
+        values: "0x8"
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n3",verdict="Unreachable",cause="silent",marked="node",planned="false",held="true",alone="false"}
+        values: "0x8"
+      - series: swimlet_nodes_down{cluster="east",instance="a",planned="false"}
+        values: "3x8"
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: SwimletManyNodesFell
+        exp_alerts: []
+  - name: "SwimletManyNodesFell: it names three lost Services, and none of a planned node"
+    interval: 30s
+    input_series:
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n1",verdict="Unreachable",cause="silent",marked="node",planned="false",held="false",alone="false"}
+        values: "0x8"
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n2",verdict="Unreachable",cause="silent",marked="node",planned="false",held="false",alone="false"}
+        values: "0x8"
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n3",verdict="Unreachable",cause="silent",marked="node",planned="false",held="false",alone="false"}
+        values: "0x8"
+      - series: swimlet_nodes_down{cluster="east",instance="a",planned="false"}
+        values: "5x8"
+      - series: swimlet_node_lost_services{cluster="east",instance="a",affected_node="n1",affected_service="shop/db",plan="none"}
+        values: "1x8"
+      - series: swimlet_node_lost_services{cluster="east",instance="a",affected_node="n2",affected_service="shop/db",plan="none"}
+        values: "1x8"
+      - series: swimlet_node_lost_services{cluster="east",instance="a",affected_node="n3",affected_service="shop/cart",plan="none"}
+        values: "1x8"
+      - series: swimlet_node_lost_services{cluster="east",instance="a",affected_node="n4",affected_service="web/front",plan="none"}
+        values: "1x8"
+      - series: swimlet_node_lost_services{cluster="east",instance="a",affected_node="n5",affected_service="mail/smtp",plan="none"}
+        values: "1x8"
+      - series: swimlet_node_lost_services{cluster="east",instance="a",affected_node="n6",affected_service="batch/queue",plan="removal"}
+        values: "1x8"
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: SwimletManyNodesFell
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              namespace: "swimlet-system"
+              cluster: "east"
+            exp_annotations:
+              summary: "5 nodes have failed"
+              description: "A rack, a zone or the node network may have failed. Services without a ready endpoint include mail/smtp, shop/cart, shop/db. Run `kubectl swimlet status` for the nodes and what swimlet has marked."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletmanynodesfell"
   - name: "SwimletNodeDown: one alert lasts through changes of its details and of the leader, and ends after the boot"
     interval: 30s
     input_series:
@@ -539,7 +662,7 @@ tests:
               affected_node: "n1"
             exp_annotations:
               summary: "Node n1 is down (verdict: Withheld, cause: unknown, marked: no)"
-              description: "Run `kubectl swimlet explain n1`. Boot or repair the machine. If that takes longer, run `kubectl swimlet pause --node n1`, or delete the Node."
+              description: "Run `kubectl swimlet explain n1`. Boot or repair the machine. If that takes longer, run `kubectl swimlet pause --node n1 --for 4h`, or delete the Node."
               runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnodedown"
       - eval_time: 4m
         alertname: SwimletNodeDown
@@ -551,7 +674,7 @@ tests:
               affected_node: "n1"
             exp_annotations:
               summary: "Node n1 is down (verdict: Unreachable, cause: silent, marked: node)"
-              description: "Run `kubectl swimlet explain n1`. Boot or repair the machine. If that takes longer, run `kubectl swimlet pause --node n1`, or delete the Node."
+              description: "Run `kubectl swimlet explain n1`. Boot or repair the machine. If that takes longer, run `kubectl swimlet pause --node n1 --for 4h`, or delete the Node."
               runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnodedown"
       - eval_time: 5m30s
         alertname: SwimletNodeDown
@@ -563,7 +686,7 @@ tests:
               affected_node: "n1"
             exp_annotations:
               summary: "Node n1 is down"
-              description: "Run `kubectl swimlet explain n1`. Boot or repair the machine. If that takes longer, run `kubectl swimlet pause --node n1`, or delete the Node."
+              description: "Run `kubectl swimlet explain n1`. Boot or repair the machine. If that takes longer, run `kubectl swimlet pause --node n1 --for 4h`, or delete the Node."
               runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnodedown"
       - eval_time: 12m
         alertname: SwimletNodeDown
@@ -604,7 +727,7 @@ tests:
               affected_node: "n1"
             exp_annotations:
               summary: "Node n1 is down (verdict: Unreachable, cause: silent, marked: node)"
-              description: "Run `kubectl swimlet explain n1`. Boot or repair the machine. If that takes longer, run `kubectl swimlet pause --node n1`, or delete the Node."
+              description: "Run `kubectl swimlet explain n1`. Boot or repair the machine. If that takes longer, run `kubectl swimlet pause --node n1 --for 4h`, or delete the Node."
               runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnodedown"
       - eval_time: 7m
         alertname: SwimletNodeDown
@@ -616,7 +739,7 @@ tests:
               affected_node: "n1"
             exp_annotations:
               summary: "Node n1 is down (verdict: Unreachable, cause: silent, marked: node)"
-              description: "Run `kubectl swimlet explain n1`. Boot or repair the machine. If that takes longer, run `kubectl swimlet pause --node n1`, or delete the Node."
+              description: "Run `kubectl swimlet explain n1`. Boot or repair the machine. If that takes longer, run `kubectl swimlet pause --node n1 --for 4h`, or delete the Node."
               runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnodedown"
   - name: "SwimletNodeDown: a zone fails within 20 s, and one of its nodes boots late"
     interval: 30s
@@ -702,7 +825,7 @@ tests:
               affected_node: "n1"
             exp_annotations:
               summary: "Node n1 is down (verdict: Unreachable, cause: silent, marked: node)"
-              description: "Run `kubectl swimlet explain n1`. Boot or repair the machine. If that takes longer, run `kubectl swimlet pause --node n1`, or delete the Node."
+              description: "Run `kubectl swimlet explain n1`. Boot or repair the machine. If that takes longer, run `kubectl swimlet pause --node n1 --for 4h`, or delete the Node."
               runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnodedown"
   - name: "SwimletNodeDown: a node fails long after a rack that is still down"
     interval: 30s
@@ -726,7 +849,7 @@ tests:
               affected_node: "n4"
             exp_annotations:
               summary: "Node n4 is down (verdict: Unreachable, cause: silent, marked: node)"
-              description: "Run `kubectl swimlet explain n4`. Boot or repair the machine. If that takes longer, run `kubectl swimlet pause --node n4`, or delete the Node."
+              description: "Run `kubectl swimlet explain n4`. Boot or repair the machine. If that takes longer, run `kubectl swimlet pause --node n4 --for 4h`, or delete the Node."
               runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnodedown"
   - name: "SwimletNodeDown: SwimletFailedNodeUnmarked already names the node"
     interval: 30s
@@ -741,6 +864,307 @@ tests:
       - eval_time: 4m
         alertname: SwimletNodeDown
         exp_alerts: []
+  - name: "SwimletNodeDown: it shows the cost, while the Services recover"
+    interval: 30s
+    input_series:
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n1",verdict="Unreachable",cause="silent",marked="node",planned="false",held="false",alone="true"}
+        values: "0x10"
+      - series: swimlet_node_lost_services{cluster="east",instance="a",affected_node="n1",affected_service="shop/cart",plan="none"}
+        values: "3x4 stale"
+      - series: swimlet_node_lost_services{cluster="east",instance="a",affected_node="n1",affected_service="shop/db",plan="none"}
+        values: "_x5 1x1 stale"
+      - series: swimlet_node_pods{cluster="east",instance="a",affected_node="n1",outcome="left_early"}
+        values: "12x10"
+      - series: swimlet_node_pods{cluster="east",instance="a",affected_node="n1",outcome="stateful"}
+        values: "2x10"
+      - series: swimlet_node_pods{cluster="east",instance="a",affected_node="n1",outcome="last_endpoint"}
+        values: "1x10"
+      - series: swimlet_node_pods{cluster="east",instance="a",affected_node="n2",outcome="drain"}
+        values: "7x10"
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: SwimletNodeDown
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              namespace: "swimlet-system"
+              cluster: "east"
+              affected_node: "n1"
+            exp_annotations:
+              summary: "Node n1 is down (verdict: Unreachable, cause: silent, marked: node)"
+              description: "3 Services, such as shop/cart, have no ready endpoint elsewhere. 12 pod(s) left their Services early. Pods that waited, by reason: 1 last_endpoint, 2 stateful. Run `kubectl swimlet explain n1`. Boot or repair the machine. If that takes longer, run `kubectl swimlet pause --node n1 --for 4h`, or delete the Node."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnodedown"
+      - eval_time: 3m
+        alertname: SwimletNodeDown
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              namespace: "swimlet-system"
+              cluster: "east"
+              affected_node: "n1"
+            exp_annotations:
+              summary: "Node n1 is down (verdict: Unreachable, cause: silent, marked: node)"
+              description: "Service shop/db has no ready endpoint elsewhere. 12 pod(s) left their Services early. Pods that waited, by reason: 1 last_endpoint, 2 stateful. Run `kubectl swimlet explain n1`. Boot or repair the machine. If that takes longer, run `kubectl swimlet pause --node n1 --for 4h`, or delete the Node."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnodedown"
+      - eval_time: 4m
+        alertname: SwimletNodeDown
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              namespace: "swimlet-system"
+              cluster: "east"
+              affected_node: "n1"
+            exp_annotations:
+              summary: "Node n1 is down (verdict: Unreachable, cause: silent, marked: node)"
+              description: "12 pod(s) left their Services early. Pods that waited, by reason: 1 last_endpoint, 2 stateful. Run `kubectl swimlet explain n1`. Boot or repair the machine. If that takes longer, run `kubectl swimlet pause --node n1 --for 4h`, or delete the Node."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnodedown"
+  - name: "SwimletNodeDown: no pod left early"
+    interval: 30s
+    input_series:
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n1",verdict="Unreachable",cause="silent",marked="node",planned="false",held="false",alone="true"}
+        values: "0x10"
+      - series: swimlet_node_pods{cluster="east",instance="a",affected_node="n1",outcome="not_marked"}
+        values: "9x10"
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: SwimletNodeDown
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              namespace: "swimlet-system"
+              cluster: "east"
+              affected_node: "n1"
+            exp_annotations:
+              summary: "Node n1 is down (verdict: Unreachable, cause: silent, marked: node)"
+              description: "Pods that waited, by reason: 9 not_marked. Run `kubectl swimlet explain n1`. Boot or repair the machine. If that takes longer, run `kubectl swimlet pause --node n1 --for 4h`, or delete the Node."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnodedown"
+  - name: "SwimletNodeDown: a boot ends it at once, and neither a new leader nor a brief outage brings it back"
+    interval: 30s
+    input_series:
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n1",verdict="Unreachable",cause="silent",marked="node",planned="false",held="false",alone="true"}
+        values: "0x5 stale"
+      - series: swimlet_node_problem_start_time_seconds{cluster="east",instance="a",affected_node="n1",verdict="Unreachable",state="recovered"}
+        values: "_x6 0 stale"
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="b",affected_node="n1",verdict="Unreachable",cause="silent",marked="node",planned="false",held="false",alone="true"}
+        values: "_x8 230x1 stale"
+    alert_rule_test:
+      - eval_time: 2m30s
+        alertname: SwimletNodeDown
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              namespace: "swimlet-system"
+              cluster: "east"
+              affected_node: "n1"
+            exp_annotations:
+              summary: "Node n1 is down (verdict: Unreachable, cause: silent, marked: node)"
+              description: "Run `kubectl swimlet explain n1`. Boot or repair the machine. If that takes longer, run `kubectl swimlet pause --node n1 --for 4h`, or delete the Node."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnodedown"
+      - eval_time: 3m
+        alertname: SwimletNodeDown
+        exp_alerts: []
+      - eval_time: 3m30s
+        alertname: SwimletNodeDown
+        exp_alerts: []
+      - eval_time: 4m
+        alertname: SwimletNodeDown
+        exp_alerts: []
+  - name: "SwimletNodeDown: the node is down again while its last outage is still listed"
+    interval: 30s
+    input_series:
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n1",verdict="Unreachable",cause="silent",marked="node",planned="false",held="false",alone="true"}
+        values: "0x10"
+      - series: swimlet_node_problem_start_time_seconds{cluster="east",instance="a",affected_node="n1",verdict="Unreachable",state="recovered"}
+        values: "0x10"
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: SwimletNodeDown
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              namespace: "swimlet-system"
+              cluster: "east"
+              affected_node: "n1"
+            exp_annotations:
+              summary: "Node n1 is down (verdict: Unreachable, cause: silent, marked: node)"
+              description: "Run `kubectl swimlet explain n1`. Boot or repair the machine. If that takes longer, run `kubectl swimlet pause --node n1 --for 4h`, or delete the Node."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnodedown"
+  - name: "SwimletNodeDown: a hold ends it at once, and it returns when the hold ends"
+    interval: 30s
+    input_series:
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n1",verdict="Unreachable",cause="silent",marked="node",planned="false",held="false",alone="true"}
+        values: "0x5 stale _x3 0x4"
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n1",verdict="Unreachable",cause="silent",marked="node",planned="false",held="true",alone="true"}
+        values: "_x6 0x3 stale"
+    alert_rule_test:
+      - eval_time: 2m30s
+        alertname: SwimletNodeDown
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              namespace: "swimlet-system"
+              cluster: "east"
+              affected_node: "n1"
+            exp_annotations:
+              summary: "Node n1 is down (verdict: Unreachable, cause: silent, marked: node)"
+              description: "Run `kubectl swimlet explain n1`. Boot or repair the machine. If that takes longer, run `kubectl swimlet pause --node n1 --for 4h`, or delete the Node."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnodedown"
+      - eval_time: 3m
+        alertname: SwimletNodeDown
+        exp_alerts: []
+      - eval_time: 5m
+        alertname: SwimletNodeDown
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              namespace: "swimlet-system"
+              cluster: "east"
+              affected_node: "n1"
+            exp_annotations:
+              summary: "Node n1 is down (verdict: Unreachable, cause: silent, marked: node)"
+              description: "Run `kubectl swimlet explain n1`. Boot or repair the machine. If that takes longer, run `kubectl swimlet pause --node n1 --for 4h`, or delete the Node."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnodedown"
+  - name: "SwimletLastEndpointLost: one alert lasts through changes of the Service and of the leader, and ends at the boot"
+    interval: 30s
+    input_series:
+      - series: swimlet_node_lost_services{cluster="east",instance="a",affected_node="n1",affected_service="shop/cart",plan="cordon"}
+        values: "2x3 stale"
+      - series: swimlet_node_lost_services{cluster="east",instance="a",affected_node="n1",affected_service="shop/db",plan="cordon"}
+        values: "_x4 1x1 stale"
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="b",affected_node="n1",verdict="Unreachable",cause="silent",marked="node",planned="true",held="false",alone="true"}
+        values: "_x7 0x6 stale"
+      - series: swimlet_node_lost_services{cluster="east",instance="b",affected_node="n1",affected_service="shop/db",plan="cordon"}
+        values: "_x9 1x4 stale"
+      - series: swimlet_node_problem_start_time_seconds{cluster="east",instance="b",affected_node="n1",verdict="Unreachable",state="recovered"}
+        values: "_x14 0x4"
+    alert_rule_test:
+      - eval_time: 30s
+        alertname: SwimletLastEndpointLost
+        exp_alerts: []
+      - eval_time: 1m
+        alertname: SwimletLastEndpointLost
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              namespace: "swimlet-system"
+              cluster: "east"
+              affected_node: "n1"
+            exp_annotations:
+              summary: "Node n1 is down and had the last ready endpoint of 2 Services, such as shop/cart"
+              description: "The node was cordoned or reclaimed by its cloud, and no other pod has taken over for a minute. Run `kubectl swimlet explain n1`. Start the Service's pods on another node, or boot this one."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletlastendpointlost"
+      - eval_time: 2m
+        alertname: SwimletLastEndpointLost
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              namespace: "swimlet-system"
+              cluster: "east"
+              affected_node: "n1"
+            exp_annotations:
+              summary: "Node n1 is down and had the last ready endpoint of Service shop/db"
+              description: "The node was cordoned or reclaimed by its cloud, and no other pod has taken over for a minute. Run `kubectl swimlet explain n1`. Start the Service's pods on another node, or boot this one."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletlastendpointlost"
+      - eval_time: 6m30s
+        alertname: SwimletLastEndpointLost
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              namespace: "swimlet-system"
+              cluster: "east"
+              affected_node: "n1"
+            exp_annotations:
+              summary: "Node n1 is down and had the last ready endpoint of Service shop/db"
+              description: "The node was cordoned or reclaimed by its cloud, and no other pod has taken over for a minute. Run `kubectl swimlet explain n1`. Start the Service's pods on another node, or boot this one."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletlastendpointlost"
+      - eval_time: 7m
+        alertname: SwimletLastEndpointLost
+        exp_alerts: []
+    promql_expr_test:
+      - expr: count(changes(ALERTS_FOR_STATE{alertname="SwimletLastEndpointLost"}[8m]) == 0)
+        eval_time: 8m
+        exp_samples:
+          - labels: '{}'
+            value: 1
+  - name: "SwimletLastEndpointLost: a cloud reclaims the node, and the Service recovers elsewhere"
+    interval: 30s
+    input_series:
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n1",verdict="Unreachable",cause="silent",marked="node",planned="true",held="false",alone="true"}
+        values: "0x20"
+      - series: swimlet_node_lost_services{cluster="east",instance="a",affected_node="n1",affected_service="shop/db",plan="reclaim"}
+        values: "1x5 stale"
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: SwimletLastEndpointLost
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              namespace: "swimlet-system"
+              cluster: "east"
+              affected_node: "n1"
+            exp_annotations:
+              summary: "Node n1 is down and had the last ready endpoint of Service shop/db"
+              description: "The node was cordoned or reclaimed by its cloud, and no other pod has taken over for a minute. Run `kubectl swimlet explain n1`. Start the Service's pods on another node, or boot this one."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletlastendpointlost"
+      - eval_time: 4m
+        alertname: SwimletLastEndpointLost
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              namespace: "swimlet-system"
+              cluster: "east"
+              affected_node: "n1"
+            exp_annotations:
+              summary: "Node n1 is down and had the last ready endpoint of Service shop/db"
+              description: "The node was cordoned or reclaimed by its cloud, and no other pod has taken over for a minute. Run `kubectl swimlet explain n1`. Start the Service's pods on another node, or boot this one."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletlastendpointlost"
+      - eval_time: 5m
+        alertname: SwimletLastEndpointLost
+        exp_alerts: []
+  - name: "SwimletLastEndpointLost: a hold ends it at once"
+    interval: 30s
+    input_series:
+      - series: swimlet_node_lost_services{cluster="east",instance="a",affected_node="n1",affected_service="shop/db",plan="cordon"}
+        values: "1x5 stale"
+      - series: swimlet_node_lost_services{cluster="east",instance="a",affected_node="n1",affected_service="shop/db",plan="hold"}
+        values: "_x6 1x4"
+    alert_rule_test:
+      - eval_time: 2m30s
+        alertname: SwimletLastEndpointLost
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              namespace: "swimlet-system"
+              cluster: "east"
+              affected_node: "n1"
+            exp_annotations:
+              summary: "Node n1 is down and had the last ready endpoint of Service shop/db"
+              description: "The node was cordoned or reclaimed by its cloud, and no other pod has taken over for a minute. Run `kubectl swimlet explain n1`. Start the Service's pods on another node, or boot this one."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletlastendpointlost"
+      - eval_time: 3m
+        alertname: SwimletLastEndpointLost
+        exp_alerts: []
+  - name: "SwimletLastEndpointLost: a pod takes over within a minute, and other plans"
+    interval: 30s
+    input_series:
+      - series: swimlet_node_lost_services{cluster="east",instance="a",affected_node="n1",affected_service="shop/db",plan="reclaim"}
+        values: "1x1 stale"
+      - series: swimlet_node_lost_services{cluster="east",instance="a",affected_node="n2",affected_service="shop/db",plan="none"}
+        values: "1x10"
+      - series: swimlet_node_lost_services{cluster="east",instance="a",affected_node="n3",affected_service="shop/db",plan="hold"}
+        values: "1x10"
+      - series: swimlet_node_lost_services{cluster="east",instance="a",affected_node="n4",affected_service="shop/db",plan="maintenance"}
+        values: "1x10"
+      - series: swimlet_node_lost_services{cluster="east",instance="a",affected_node="n5",affected_service="shop/db",plan="removal"}
+        values: "1x10"
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: SwimletLastEndpointLost
+        exp_alerts: []
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertname="SwimletLastEndpointLost",alertstate="firing"}[5m])
+        eval_time: 5m
+        exp_samples: []
   - name: "SwimletPlannedNodeDown: a drained node does not return"
     interval: 30s
     input_series:
@@ -763,8 +1187,64 @@ tests:
               affected_node: "n1"
             exp_annotations:
               summary: "Node n1 has been down for planned work for over an hour (verdict: Unreachable, cause: shutdown, marked: node)"
-              description: "It is cordoned, on hold or being removed. Finish the work on it, or delete the Node."
+              description: "It is cordoned, on hold, in maintenance, being removed or reclaimed by its cloud. Finish the work on it, or delete the Node."
               runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletplannednodedown"
+  - name: "SwimletPlannedNodeDown: a node got a hold after it failed, and boots after an hour"
+    interval: 30s
+    input_series:
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n1",verdict="Unreachable",cause="silent",marked="node",planned="false",held="true",alone="true"}
+        values: "0x121 stale"
+      - series: swimlet_node_problem_start_time_seconds{cluster="east",instance="a",affected_node="n1",verdict="Unreachable",state="recovered"}
+        values: "_x122 0x2"
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n2",verdict="Unreachable",cause="silent",marked="node",planned="false",held="false",alone="true"}
+        values: "0x124"
+    alert_rule_test:
+      - eval_time: 59m
+        alertname: SwimletPlannedNodeDown
+        exp_alerts: []
+      - eval_time: 1h
+        alertname: SwimletPlannedNodeDown
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              namespace: "swimlet-system"
+              cluster: "east"
+              affected_node: "n1"
+            exp_annotations:
+              summary: "Node n1 has been down for planned work for over an hour (verdict: Unreachable, cause: silent, marked: node)"
+              description: "It is cordoned, on hold, in maintenance, being removed or reclaimed by its cloud. Finish the work on it, or delete the Node."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletplannednodedown"
+      - eval_time: 1h1m
+        alertname: SwimletPlannedNodeDown
+        exp_alerts: []
+  - name: "SwimletHealthyNodeOnHold: a hold outlasts its leader, and another ends in time"
+    interval: 30s
+    input_series:
+      - series: swimlet_node_findings{cluster="east",instance="a",affected_node="n1",finding="healthy_on_hold"}
+        values: "1x30 stale"
+      - series: swimlet_node_findings{cluster="east",instance="b",affected_node="n1",finding="healthy_on_hold"}
+        values: "_x33 1x30 stale"
+      - series: swimlet_node_findings{cluster="east",instance="a",affected_node="n2",finding="healthy_on_hold"}
+        values: "1x30 stale"
+    alert_rule_test:
+      - eval_time: 29m
+        alertname: SwimletHealthyNodeOnHold
+        exp_alerts: []
+      - eval_time: 30m
+        alertname: SwimletHealthyNodeOnHold
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              namespace: "swimlet-system"
+              cluster: "east"
+              affected_node: "n1"
+            exp_annotations:
+              summary: "Node n1 has been healthy and on hold for 30 minutes"
+              description: "If it fails, swimlet will not mark it, and no alert will page. If the work is done, run `kubectl swimlet resume --node n1`."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimlethealthynodeonhold"
+      - eval_time: 34m
+        alertname: SwimletHealthyNodeOnHold
+        exp_alerts: []
   - name: "SwimletPaused: a pause under default Leases outlasts its leader"
     interval: 30s
     input_series:
@@ -941,6 +1421,8 @@ tests:
         values: "7x24"
       - series: swimlet_condition_writes_total{cluster="east",instance="a",outcome="failed"}
         values: "0x4 1+1x20"
+      - series: swimlet_nodes_down{cluster="east",instance="a",planned="false"}
+        values: "0x4 1x20"
     alert_rule_test:
       - eval_time: 5m
         alertname: SwimletWriterStalled
@@ -985,6 +1467,23 @@ tests:
       - eval_time: 5m
         alertname: SwimletWriterStalled
         exp_alerts: []
+  - name: "SwimletWriterStalled: a decision is withdrawn while a planned node is off"
+    interval: 30s
+    input_series:
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
+        values: "1x20"
+      - series: swimlet_nodes{cluster="east",instance="a",verdict="Unreachable"}
+        values: "1x4 2 1x14"
+      - series: swimlet_nodes_down{cluster="east",instance="a",planned="false"}
+        values: "0x4 1 0x14"
+      - series: swimlet_decisions_total{cluster="east",instance="a",verdict="Unreachable"}
+        values: "1x4 2x15"
+      - series: swimlet_condition_writes_total{cluster="east",instance="a",outcome="written"}
+        values: "1x20"
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SwimletWriterStalled
+        exp_alerts: []
   - name: "SwimletPodsPending: a pause came between a Node and its pods"
     interval: 30s
     input_series:
@@ -1001,7 +1500,7 @@ tests:
               affected_node: "n4"
             exp_annotations:
               summary: "Failed node n4 is Ready=Unknown, but its pods are still Ready"
-              description: "The pods still receive traffic from their Services, and Kubernetes may never mark them. A pause, a hold, observe mode or API errors keep swimlet from doing so. Run `kubectl swimlet mark-pods`."
+              description: "The pods still receive traffic from their Services, and Kubernetes may never mark them. A pause, observe mode or API errors keep swimlet from doing so. Run `kubectl swimlet mark-pods`."
               runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletpodspending"
   - name: "SwimletPodsPending: the pods of a failed zone are being marked"
     interval: 30s
@@ -1147,6 +1646,29 @@ tests:
       - eval_time: 5m
         alertname: SwimletFenceStalled
         exp_alerts: []
+  - name: "SwimletFenceStalled: a planned node and a node on hold, through a change of leader"
+    interval: 30s
+    input_series:
+      - series: swimlet_fencer_leader{cluster="east",instance="f"}
+        values: "1x20"
+      - series: swimlet_fence_findings{cluster="east",instance="f",affected_node="n1",finding="stalled"}
+        values: "1x20"
+      - series: swimlet_fence_findings{cluster="east",instance="f",affected_node="n2",finding="stalled"}
+        values: "1x20"
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n1",verdict="Unreachable",cause="silent",marked="node",planned="true",held="false",alone="true"}
+        values: "0x7 stale"
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="b",affected_node="n1",verdict="Unreachable",cause="silent",marked="node",planned="true",held="false",alone="true"}
+        values: "_x11 0x9"
+      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n2",verdict="Unreachable",cause="silent",marked="node",planned="false",held="true",alone="true"}
+        values: "0x20"
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SwimletFenceStalled
+        exp_alerts: []
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertname="SwimletFenceStalled",alertstate="firing"}[10m])
+        eval_time: 10m
+        exp_samples: []
   - name: "SwimletFenceStalled: a standby has an old value"
     interval: 30s
     input_series:
@@ -1192,6 +1714,21 @@ tests:
       - eval_time: 5m
         alertname: SwimletTwoLeaders
         exp_alerts: []
+  - name: "SwimletTwoLeaders: a drain moves the leader and Prometheus"
+    interval: 30s
+    input_series:
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
+        values: "1x4"
+      - series: swimlet_aggregator_leader{cluster="east",instance="b"}
+        values: "0x4 _ 1x14"
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SwimletTwoLeaders
+        exp_alerts: []
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertname="SwimletTwoLeaders",alertstate="firing"}[10m])
+        eval_time: 10m
+        exp_samples: []
   - name: "SwimletCertificateExpired: one of two has expired"
     interval: 30s
     input_series:
@@ -1415,6 +1952,15 @@ tests:
       - eval_time: 15m
         alertname: SwimletWritesFailing
         exp_alerts: []
+  - name: "SwimletWritesFailing: exactly three fail"
+    interval: 30s
+    input_series:
+      - series: swimlet_condition_writes_total{cluster="east",instance="a",outcome="failed"}
+        values: "5x4 6 7 8x10"
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SwimletWritesFailing
+        exp_alerts: []
   - name: "SwimletRepeatedBriefMarks: a third mark in nine minutes"
     interval: 30s
     input_series:
@@ -1456,6 +2002,32 @@ tests:
     alert_rule_test:
       - eval_time: 15m
         alertname: SwimletRepeatedBriefMarks
+        exp_alerts: []
+  - name: "SwimletNodeFlapping: a node loses its replicas for the third time"
+    interval: 30s
+    input_series:
+      - series: swimlet_node_findings{cluster="east",instance="a",affected_node="n1",finding="flapping"}
+        values: "_x4 1x8 stale"
+      - series: swimlet_node_findings{cluster="east",instance="a",affected_node="n2",finding="brief_mark"}
+        values: "1x20"
+    alert_rule_test:
+      - eval_time: 1m30s
+        alertname: SwimletNodeFlapping
+        exp_alerts: []
+      - eval_time: 2m
+        alertname: SwimletNodeFlapping
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              namespace: "swimlet-system"
+              cluster: "east"
+              affected_node: "n1"
+            exp_annotations:
+              summary: "Node n1 keeps losing its replicas"
+              description: "They left their Services at least three times in 30 minutes. Run `kubectl swimlet history n1`. Drain the node until you have found the cause."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnodeflapping"
+      - eval_time: 6m30s
+        alertname: SwimletNodeFlapping
         exp_alerts: []
   - name: "SwimletWritesWithheld: a node died during a pause"
     interval: 30s
@@ -2458,6 +3030,28 @@ tests:
       - eval_time: 13m
         alertname: SwimletRestartLoop
         exp_alerts: []
+  - name: "SwimletRestartLoop: each process of a crash loop is scraped once"
+    interval: 30s
+    input_series:
+      - series: swimlet_start_time_seconds{cluster="east",instance="10.0.0.1:10272",node="n1"}
+        values: "0x2 stale _ 140 stale _x2 260 stale _x2 380 stale _x2 500 stale"
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: SwimletRestartLoop
+        exp_alerts: []
+      - eval_time: 9m
+        alertname: SwimletRestartLoop
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              namespace: "swimlet-system"
+              cluster: "east"
+              node: "n1"
+              instance: "10.0.0.1:10272"
+            exp_annotations:
+              summary: "A swimlet pod on n1 restarts repeatedly"
+              description: "It restarted at least four times in 30 minutes."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletrestartloop"
   - name: "SwimletQueueOverflow: one drop a scrape"
     interval: 30s
     input_series:

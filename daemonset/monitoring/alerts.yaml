@@ -3,6 +3,8 @@
 #
 # - A missed failure, a false positive and a mass failure are critical. An outage of swimlet itself is critical
 #   only where Kubernetes leaves detection to it (`swimlet_backstop`). No text may assume that Kubernetes detects failures.
+# - Planned work (docs/operate/alerts.md#planned-work) fires no critical alert, except SwimletLastEndpointLost.
+#   Aggregators of 0.6.0 lack the label `held` and `swimlet_brake_planned`, hence `held!="true"` and `unless`.
 # - An alert about a node names it in the label `affected_node`, because `node` is that of the scraped pod. Thus `for`
 #   applies to each node, and a rolling upgrade or reboot fires nothing.
 # - An alert ends within five minutes of its cause, so a longer range needs a second condition.
@@ -10,6 +12,17 @@
 # - Each alert has the label `namespace`, without which an AlertmanagerConfig does not match it. It is a constant,
 #   because not every series has one. Helm and kustomize replace it.
 # - Sums are by the optional label `cluster`. No rule depends on the name of the scrape job.
+# - A range of 2 minutes bridges a change of leader. In `last_over_time((FIRES or 0 * ENDED)[2m:15s]) > 0`, the latest
+#   known state wins, so the alert does not wait for that range to end.
+#
+# The rules must give the same result on VictoriaMetrics, and with intervals of up to a minute:
+#
+# - Every subquery has a step. The default is the evaluation interval on Prometheus, and 5 minutes with vmalert.
+# - No rule uses `changes`, `increase` or `delta`. VictoriaMetrics counts a series' first sample, and only Prometheus
+#   extrapolates. `rate(x) > 0` shows that a counter rose. `last_over_time(x) - min_over_time(x)` shows by how much,
+#   since any reset.
+# - `timestamp(x)` is always combined with `x`, because on VictoriaMetrics it outlasts a stale series.
+# - Templates read the label `cluster` with `index`. With vmalert, a missing field is nil, which fails the whole rule.
 groups:
   - name: swimlet
     rules:
@@ -37,8 +50,8 @@ groups:
           summary: "Nothing marks failed nodes: {{ if eq $labels.reason \"observe\" }}swimlet only observes {{ $value }} node(s){{ else }}swimlet has no leader{{ end }}"
           description: "The controller managers leave failure detection to swimlet (KEP-6371). A node that fails now stays Ready, keeps its pods and gets new ones. Restore swimlet's enforcement, or Kubernetes' own detection."
           runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnodetector"
-      # A hold is planned work, and gets 20 minutes. Where the backstop is unknown, a failure that stays unmarked for that
-      # long shows that there is none. The state is no label, so that its changes do not restart the minute.
+      # Where the backstop is unknown, a failure that stays unmarked for 20 minutes shows that there is none. The state is
+      # no label, so that its changes do not restart the minute.
       - alert: SwimletFailedNodeUnmarked
         expr: |-
           max by (cluster, affected_node) (
@@ -51,7 +64,7 @@ groups:
               unless on (cluster) swimlet_backstop{backstop="kubernetes"} == 1
             )
             or (
-              time() - swimlet_node_problem_start_time_seconds{state=~"hold|observe|pause|breaker|shared_cause|unwritten"} >= 19 * 60
+              time() - swimlet_node_problem_start_time_seconds{state=~"observe|pause|breaker|shared_cause|unwritten"} >= 19 * 60
               unless on (cluster) swimlet_backstop{backstop="kubernetes"} == 1
             )
           )
@@ -80,7 +93,7 @@ groups:
           runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletunknowntakenback"
       - alert: SwimletBrakeOn
         expr: |-
-          max by (cluster, brake) (swimlet_brake_engaged{brake=~"minority|share"}) == 1
+          max by (cluster, brake) (swimlet_brake_engaged{brake=~"minority|share"} == 1 unless swimlet_brake_planned == 1)
         for: 1m
         labels:
           severity: critical
@@ -95,49 +108,100 @@ groups:
         expr: |-
           max by (cluster) (max_over_time(swimlet_nodes_down{planned="false"}[4m]) or 0 * swimlet_brake_engaged{brake="graded"})
           and on (cluster) (
-            max_over_time(swimlet_brake_engaged{brake="graded"}[3m]) == 1
+            max_over_time((swimlet_brake_engaged{brake="graded"} == 1 unless swimlet_brake_planned == 1)[3m:15s])
             or max_over_time(count by (cluster) (
               max by (cluster, affected_node) (
-                timestamp(swimlet_node_down_start_time_seconds{planned="false",alone="false"}) - swimlet_node_down_start_time_seconds{planned="false",alone="false"}
+                timestamp(swimlet_node_down_start_time_seconds) - swimlet_node_down_start_time_seconds{planned="false",held!="true",alone="false"}
               ) >= 90
-            )[4m:]) >= 3
+            )[4m:15s]) >= 3
           )
         labels:
           severity: critical
           namespace: "swimlet-system"
         annotations:
           summary: "{{ if ge $value 3.0 }}{{ $value }} nodes have failed{{ else }}More than 10% of the nodes became unreachable within a minute{{ end }}"
-          description: "A rack, a zone or the node network may have failed. Run `kubectl swimlet status` for the nodes and what swimlet has marked."
+          description: >-
+            A rack, a zone or the node network may have failed.
+            {{- with printf `count by (affected_service) (swimlet_node_lost_services{cluster=%q,plan="none"})` (index $labels `cluster`) | query | sortByLabel "affected_service" }}
+            Services without a ready endpoint include
+            {{- range $i, $lost := . }}{{ if lt $i 3 }}{{ if $i }},{{ end }} {{ $lost.Labels.affected_service }}{{ end }}{{ end }}.
+            {{- end }}
+            Run `kubectl swimlet status` for the nodes and what swimlet has marked.
           runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletmanynodesfell"
-      # An outage is timed at each scrape, and the range bridges a change of leader. The verdict, cause and mark are no labels,
-      # because a change would start a new alert. The two exceptions are SwimletManyNodesFell, whose shorter time lets it
-      # start first, and SwimletFailedNodeUnmarked.
+      # An outage is timed at each scrape. The verdict, cause and mark are no labels, because a change would start a new
+      # alert. The two exceptions are SwimletManyNodesFell, whose shorter time lets it start first, and
+      # SwimletFailedNodeUnmarked. That one is repeated, because a subquery on VictoriaMetrics loses a new series until
+      # its second sample.
       - alert: SwimletNodeDown
         expr: |-
-          max_over_time((
+          last_over_time((
             max by (cluster, affected_node) (
-              timestamp(swimlet_node_down_start_time_seconds{planned="false"}) - swimlet_node_down_start_time_seconds{planned="false"}
+              timestamp(swimlet_node_down_start_time_seconds) - swimlet_node_down_start_time_seconds{planned="false",held!="true"}
             ) >= 120
             unless on (cluster, affected_node) (
               swimlet_node_down_start_time_seconds{alone="false"}
               and on (cluster) max_over_time(count by (cluster) (
                 max by (cluster, affected_node) (
-                  timestamp(swimlet_node_down_start_time_seconds{planned="false",alone="false"}) - swimlet_node_down_start_time_seconds{planned="false",alone="false"}
+                  timestamp(swimlet_node_down_start_time_seconds) - swimlet_node_down_start_time_seconds{planned="false",held!="true",alone="false"}
                 ) >= 90
-              )[4m:]) >= 3
+              )[4m:15s]) >= 3
             )
             unless on (cluster, affected_node) (
               swimlet_node_problem_start_time_seconds{state=~"observe|pause|breaker|shared_cause|unwritten|unconfirmed|silent"}
               and on (cluster) swimlet_backstop{backstop="nothing"} == 1
             )
-          )[2m:])
+            or 0 * max by (cluster, affected_node) (
+              swimlet_node_problem_start_time_seconds{state="recovered"} or swimlet_node_down_start_time_seconds{held="true"}
+            )
+          )[2m:15s]) > 0
+          unless on (cluster, affected_node) (
+            swimlet_node_problem_start_time_seconds{state=~"observe|pause|breaker|shared_cause|unwritten|unconfirmed|silent"}
+            and on (cluster) swimlet_backstop{backstop="nothing"} == 1
+          )
         labels:
           severity: critical
           namespace: "swimlet-system"
         annotations:
-          summary: "Node {{ $labels.affected_node }} is down{{ range printf `topk(1, swimlet_node_down_start_time_seconds{cluster=%q,affected_node=%q})` $labels.cluster $labels.affected_node | query }} (verdict: {{ .Labels.verdict }}, cause: {{ .Labels.cause }}, marked: {{ .Labels.marked }}){{ end }}"
-          description: "Run `kubectl swimlet explain {{ $labels.affected_node }}`. Boot or repair the machine. If that takes longer, run `kubectl swimlet pause --node {{ $labels.affected_node }}`, or delete the Node."
+          summary: "Node {{ $labels.affected_node }} is down{{ range printf `topk(1, swimlet_node_down_start_time_seconds{cluster=%q,affected_node=%q})` (index $labels `cluster`) $labels.affected_node | query }} (verdict: {{ .Labels.verdict }}, cause: {{ .Labels.cause }}, marked: {{ .Labels.marked }}){{ end }}"
+          description: >-
+            {{ $node := printf `cluster=%q,affected_node=%q` (index $labels `cluster`) $labels.affected_node }}
+            {{- range printf `topk(1, swimlet_node_lost_services{%s})` $node | query }}
+            {{- if gt .Value 1.0 }}{{ .Value }} Services, such as {{ .Labels.affected_service }}, have
+            {{- else }}Service {{ .Labels.affected_service }} has{{ end }} no ready endpoint elsewhere.
+            {{ end }}
+            {{- range printf `max(swimlet_node_pods{%s,outcome="left_early"})` $node | query -}}
+            {{ .Value }} pod(s) left their Services early.
+            {{ end }}
+            {{- with printf `max by (outcome) (swimlet_node_pods{%s,outcome!="left_early"})` $node | query | sortByLabel "outcome" -}}
+            Pods that waited, by reason:
+            {{- range $i, $pods := . }}{{ if $i }},{{ end }} {{ $pods.Value }} {{ $pods.Labels.outcome }}{{ end }}.
+            {{ end -}}
+            Run `kubectl swimlet explain {{ $labels.affected_node }}`. Boot or repair the machine. If that takes longer, run
+            `kubectl swimlet pause --node {{ $labels.affected_node }} --for 4h`, or delete the Node.
           runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnodedown"
+      # The offset takes the place of `for`, which the outer range would satisfy after a single sample. A new leader may
+      # list the node before it has read the Services, so the gauge's absence does not end the alert at once.
+      - alert: SwimletLastEndpointLost
+        expr: |-
+          last_over_time((
+            max by (cluster, affected_node) (swimlet_node_lost_services{plan=~"cordon|reclaim"})
+            and on (cluster, affected_node) max_over_time(swimlet_node_lost_services{plan=~"cordon|reclaim"}[2m] offset 1m)
+            or 0 * max by (cluster, affected_node) (
+              swimlet_node_problem_start_time_seconds{state="recovered"} or swimlet_node_lost_services{plan="hold"}
+            )
+          )[2m:15s]) > 0
+        labels:
+          severity: critical
+          namespace: "swimlet-system"
+        annotations:
+          summary: >-
+            Node {{ $labels.affected_node }} is down and had the last ready endpoint of
+            {{ $lost := printf `swimlet_node_lost_services{cluster=%q,affected_node=%q}` (index $labels `cluster`) $labels.affected_node }}
+            {{- range printf `topk(1, %s) or on (affected_node) topk(1, last_over_time(%s[4m]))` $lost $lost | query }}
+            {{- if gt .Value 1.0 }}{{ .Value }} Services, such as{{ else }}Service{{ end }} {{ .Labels.affected_service }}
+            {{- else }}a Service{{ end }}
+          description: "The node was cordoned or reclaimed by its cloud, and no other pod has taken over for a minute. Run `kubectl swimlet explain {{ $labels.affected_node }}`. Start the Service's pods on another node, or boot this one."
+          runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletlastendpointlost"
       # The default grace period is 40 or 50 s. The ranges bridge a restart of the aggregators.
       - alert: SwimletPausedWithoutFallback
         expr: |-
@@ -159,7 +223,7 @@ groups:
           runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletpausedwithoutfallback"
       - alert: SwimletCoveredByNone
         expr: |-
-          max by (cluster) (swimlet_brake_engaged{brake="covered-by-none"}) == 1
+          max by (cluster) (swimlet_brake_engaged{brake="covered-by-none"} == 1 unless swimlet_brake_planned == 1)
         labels:
           severity: critical
           namespace: "swimlet-system"
@@ -182,6 +246,7 @@ groups:
           description: "Kubernetes marks healthy nodes Ready=Unknown between heartbeats, so nodes flap and their pods drop out of Services. Raise node-monitor-grace-period on every controller manager, or restore the default Lease duration."
           runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletunsafeleases"
       # The listed outcomes settle a decision. A withdrawn decision has none, but its node no longer counts as failed.
+      # Planned nodes count as failed for as long as they are off.
       - alert: SwimletWriterStalled
         expr: |-
           sum by (cluster) (
@@ -190,12 +255,14 @@ groups:
           ) > 0
           and on (cluster)
           sum by (cluster) (
-            increase(swimlet_decisions_total{verdict=~"Unreachable|KubeletDown|ApiCutOff|HeartbeatSilent"}[5m])
+            rate(swimlet_decisions_total{verdict=~"Unreachable|KubeletDown|ApiCutOff|HeartbeatSilent"}[5m])
           ) > 0
           unless on (cluster)
           sum by (cluster) (
-            increase(swimlet_condition_writes_total{outcome=~"written|would_write|superseded|gone"}[5m])
+            rate(swimlet_condition_writes_total{outcome=~"written|would_write|superseded|gone"}[5m])
           ) > 0
+          unless on (cluster)
+          sum by (cluster) (swimlet_nodes_down{planned="false"}) == 0
         for: 1m
         labels:
           severity: critical
@@ -214,7 +281,7 @@ groups:
           namespace: "swimlet-system"
         annotations:
           summary: "Failed node {{ $labels.affected_node }} is Ready=Unknown, but its pods are still Ready"
-          description: "The pods still receive traffic from their Services, and Kubernetes may never mark them. A pause, a hold, observe mode or API errors keep swimlet from doing so. Run `kubectl swimlet mark-pods`."
+          description: "The pods still receive traffic from their Services, and Kubernetes may never mark them. A pause, observe mode or API errors keep swimlet from doing so. Run `kubectl swimlet mark-pods`."
           runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletpodspending"
       # Kubernetes often marks the pod within a minute, which ends the series but not the cause.
       - alert: SwimletPodMarkRefused
@@ -248,7 +315,8 @@ groups:
           summary: "The revision of etcd went back, so kubelets may not revert a mark"
           description: "etcd was probably restored without a revision bump. Pause swimlet. Restart any API server that ran through the restore. Bump the revision, or restart every kubelet and then the aggregators. Then resume."
           runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletetcdrolledback"
-      # A release whose writes keep failing counts as stalled only after two minutes.
+      # A release whose writes keep failing counts as stalled only after two minutes. `for` outlasts a change of the
+      # leading aggregator, during which no node is known to be planned.
       - alert: SwimletFenceStalled
         expr: |-
           max by (cluster, affected_node) (
@@ -258,6 +326,9 @@ groups:
             )
             and on (cluster, instance) swimlet_fencer_leader == 1
           )
+          unless on (cluster, affected_node) (
+            swimlet_node_down_start_time_seconds{planned="true"} or swimlet_node_down_start_time_seconds{held="true"}
+          )
         for: 2m
         labels:
           severity: critical
@@ -266,9 +337,10 @@ groups:
           summary: "The fence of node {{ $labels.affected_node }} cannot continue without an operator"
           description: "The node's StatefulSet pods and volumes may stay on it until you act. Usually its fence device does not answer, rejects the request or does not cut the power. Run `kubectl get nodefences -o wide`."
           runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletfencestalled"
+      # If a drain moves both the leader and Prometheus, nothing marks the old leader's series as stale.
       - alert: SwimletTwoLeaders
         expr: |-
-          sum by (cluster) (swimlet_aggregator_leader) > 1
+          sum by (cluster) (swimlet_aggregator_leader and timestamp(swimlet_aggregator_leader) > time() - 75) > 1
         for: 1m
         labels:
           severity: critical
@@ -339,8 +411,11 @@ groups:
           runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletabsent"
       - alert: SwimletWritesFailing
         expr: |-
-          sum by (cluster) (increase(swimlet_condition_writes_total{outcome="failed"}[10m])) > 3
-          and sum by (cluster) (increase(swimlet_condition_writes_total{outcome="failed"}[4m])) > 0
+          sum by (cluster) (
+            last_over_time(swimlet_condition_writes_total{outcome="failed"}[10m])
+            - min_over_time(swimlet_condition_writes_total{outcome="failed"}[10m])
+          ) > 3
+          and sum by (cluster) (rate(swimlet_condition_writes_total{outcome="failed"}[4m])) > 0
         labels:
           severity: warning
           namespace: "swimlet-system"
@@ -352,7 +427,9 @@ groups:
       - alert: SwimletRepeatedBriefMarks
         expr: |-
           max by (cluster, affected_node) (swimlet_node_findings{finding="brief_mark"})
-          and on (cluster) sum by (cluster) (round(increase(swimlet_brief_marks_total[15m]))) >= 3
+          and on (cluster) sum by (cluster) (
+            last_over_time(swimlet_brief_marks_total[15m]) - min_over_time(swimlet_brief_marks_total[15m])
+          ) >= 3
         labels:
           severity: warning
           namespace: "swimlet-system"
@@ -360,6 +437,17 @@ groups:
           summary: "swimlet keeps marking nodes that were only paused, such as {{ $labels.affected_node }}"
           description: "At least three Nodes were marked Ready=Unknown in 15 minutes, and were back within a minute of their failure, without a reboot. Each mark can start a failover or an eviction. Find what pauses the nodes, or lengthen the node mark delay."
           runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletrepeatedbriefmarks"
+      # The finding lasts for four minutes after the last incident.
+      - alert: SwimletNodeFlapping
+        expr: |-
+          max by (cluster, affected_node) (swimlet_node_findings{finding="flapping"})
+        labels:
+          severity: warning
+          namespace: "swimlet-system"
+        annotations:
+          summary: "Node {{ $labels.affected_node }} keeps losing its replicas"
+          description: "They left their Services at least three times in 30 minutes. Run `kubectl swimlet history {{ $labels.affected_node }}`. Drain the node until you have found the cause."
+          runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnodeflapping"
       - alert: SwimletWritesWithheld
         expr: |-
           max by (cluster, affected_node) (swimlet_node_problem_start_time_seconds{state=~"pause|breaker|shared_cause"})
@@ -386,18 +474,33 @@ groups:
           summary: "swimlet has been paused for an hour"
           description: "It marks and fences no node. Run `kubectl swimlet status` for the reason, and `kubectl swimlet resume` if that no longer applies."
           runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletpaused"
-      # Built like SwimletNodeDown.
-      - alert: SwimletPlannedNodeDown
+      - alert: SwimletHealthyNodeOnHold
         expr: |-
-          max_over_time(max by (cluster, affected_node) (
-            timestamp(swimlet_node_down_start_time_seconds{planned="true"}) - swimlet_node_down_start_time_seconds{planned="true"}
-          )[2m:]) >= 3600
+          max by (cluster, affected_node) (max_over_time(swimlet_node_findings{finding="healthy_on_hold"}[2m]))
+        for: 30m
         labels:
           severity: warning
           namespace: "swimlet-system"
         annotations:
-          summary: "Node {{ $labels.affected_node }} has been down for planned work for over an hour{{ range printf `topk(1, swimlet_node_down_start_time_seconds{cluster=%q,affected_node=%q})` $labels.cluster $labels.affected_node | query }} (verdict: {{ .Labels.verdict }}, cause: {{ .Labels.cause }}, marked: {{ .Labels.marked }}){{ end }}"
-          description: "It is cordoned, on hold or being removed. Finish the work on it, or delete the Node."
+          summary: "Node {{ $labels.affected_node }} has been healthy and on hold for 30 minutes"
+          description: "If it fails, swimlet will not mark it, and no alert will page. If the work is done, run `kubectl swimlet resume --node {{ $labels.affected_node }}`."
+          runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimlethealthynodeonhold"
+      # Built like SwimletNodeDown, for the nodes that it leaves out.
+      - alert: SwimletPlannedNodeDown
+        expr: |-
+          last_over_time((
+            max by (cluster, affected_node) (
+              timestamp(swimlet_node_down_start_time_seconds) - swimlet_node_down_start_time_seconds
+              unless swimlet_node_down_start_time_seconds{planned="false",held!="true"}
+            )
+            or 0 * max by (cluster, affected_node) (swimlet_node_problem_start_time_seconds{state="recovered"})
+          )[2m:15s]) >= 3600
+        labels:
+          severity: warning
+          namespace: "swimlet-system"
+        annotations:
+          summary: "Node {{ $labels.affected_node }} has been down for planned work for over an hour{{ range printf `topk(1, swimlet_node_down_start_time_seconds{cluster=%q,affected_node=%q})` (index $labels `cluster`) $labels.affected_node | query }} (verdict: {{ .Labels.verdict }}, cause: {{ .Labels.cause }}, marked: {{ .Labels.marked }}){{ end }}"
+          description: "It is cordoned, on hold, in maintenance, being removed or reclaimed by its cloud. Finish the work on it, or delete the Node."
           runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletplannednodedown"
       # A fencer that is down is still a scrape target, unlike one that was uninstalled. Only kube-state-metrics
       # knows a pod that never got an address.
@@ -450,7 +553,7 @@ groups:
       # `for` is longer than the range, so that the failures must span five minutes.
       - alert: SwimletFenceActionsFailing
         expr: |-
-          sum by (cluster, action) (increase(swimlet_fencer_actions_total{outcome="failed"}[4m])) > 0
+          sum by (cluster, action) (rate(swimlet_fencer_actions_total{outcome="failed"}[4m])) > 0
         for: 9m
         labels:
           severity: warning
@@ -523,8 +626,8 @@ groups:
                 - sum by (cluster, instance) (swimlet_nodes{verdict=~"Left|InMaintenance"})
               )[8m:1m]) > 0
               or (
-                increase(swimlet_heartbeat_requests_failed_total[30m]) > 3
-                and increase(swimlet_heartbeat_requests_failed_total[4m]) > 0
+                last_over_time(swimlet_heartbeat_requests_failed_total[30m]) - min_over_time(swimlet_heartbeat_requests_failed_total[30m]) > 3
+                and rate(swimlet_heartbeat_requests_failed_total[4m]) > 0
               )
             )
             and on (cluster, instance) swimlet_regime{regime=~"relaxed|external"} == 1
@@ -627,7 +730,7 @@ groups:
             swimlet_shared_cause_nodes
             and on (cluster, instance) swimlet_aggregator_leader == 1
           ) > 0
-          or sum by (cluster) (increase(swimlet_notices_total{kind="api_cut_off_many"}[4m])) > 0
+          or sum by (cluster) (rate(swimlet_notices_total{kind="api_cut_off_many"}[4m])) > 0
         labels:
           severity: warning
           namespace: "swimlet-system"
@@ -705,12 +808,13 @@ groups:
           summary: "{{ $value | humanizePercentage }} of swimlet's API server requests are failing"
           description: "Requests are throttled, time out or return server errors. swimlet needs a working API server to check heartbeats and mark nodes, so it marks nodes late or not at all."
           runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletapierrors"
-      # An upgrade and two reboots are three restarts.
+      # An upgrade and two reboots are three restarts. Each lowers the negated start time, which `resets` counts, at most
+      # once a minute. The inner range finds a process that was scraped only once.
       - alert: SwimletRestartLoop
         expr: |-
           max by (cluster, node, instance) (
-            changes(swimlet_start_time_seconds[30m]) >= 4
-            and changes(swimlet_start_time_seconds[5m]) > 0
+            resets((-max_over_time(swimlet_start_time_seconds[1m]))[30m:1m]) >= 4
+            and max_over_time(swimlet_start_time_seconds[5m]) > min_over_time(swimlet_start_time_seconds[5m])
           )
         labels:
           severity: warning
@@ -721,7 +825,7 @@ groups:
           runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletrestartloop"
       - alert: SwimletQueueOverflow
         expr: |-
-          sum by (cluster, queue) (increase(swimlet_queue_dropped_total[4m])) > 0
+          sum by (cluster, queue) (rate(swimlet_queue_dropped_total[4m])) > 0
         for: 15m
         labels:
           severity: info

@@ -43,7 +43,7 @@ spec:
                 unless on (cluster) swimlet_backstop{backstop="kubernetes"} == 1
               )
               or (
-                time() - swimlet_node_problem_start_time_seconds{state=~"hold|observe|pause|breaker|shared_cause|unwritten"} >= 19 * 60
+                time() - swimlet_node_problem_start_time_seconds{state=~"observe|pause|breaker|shared_cause|unwritten"} >= 19 * 60
                 unless on (cluster) swimlet_backstop{backstop="kubernetes"} == 1
               )
             )
@@ -71,7 +71,7 @@ spec:
             runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletunknowntakenback"
         - alert: SwimletBrakeOn
           expr: |-
-            max by (cluster, brake) (swimlet_brake_engaged{brake=~"minority|share"}) == 1
+            max by (cluster, brake) (swimlet_brake_engaged{brake=~"minority|share"} == 1 unless swimlet_brake_planned == 1)
           for: 1m
           labels:
             severity: critical
@@ -84,46 +84,94 @@ spec:
           expr: |-
             max by (cluster) (max_over_time(swimlet_nodes_down{planned="false"}[4m]) or 0 * swimlet_brake_engaged{brake="graded"})
             and on (cluster) (
-              max_over_time(swimlet_brake_engaged{brake="graded"}[3m]) == 1
+              max_over_time((swimlet_brake_engaged{brake="graded"} == 1 unless swimlet_brake_planned == 1)[3m:15s])
               or max_over_time(count by (cluster) (
                 max by (cluster, affected_node) (
-                  timestamp(swimlet_node_down_start_time_seconds{planned="false",alone="false"}) - swimlet_node_down_start_time_seconds{planned="false",alone="false"}
+                  timestamp(swimlet_node_down_start_time_seconds) - swimlet_node_down_start_time_seconds{planned="false",held!="true",alone="false"}
                 ) >= 90
-              )[4m:]) >= 3
+              )[4m:15s]) >= 3
             )
           labels:
             severity: critical
             namespace: "swimlet-system"
           annotations:
             summary: "{{ if ge $value 3.0 }}{{ $value }} nodes have failed{{ else }}More than 10% of the nodes became unreachable within a minute{{ end }}"
-            description: "A rack, a zone or the node network may have failed. Run `kubectl swimlet status` for the nodes and what swimlet has marked."
+            description: >-
+              A rack, a zone or the node network may have failed.
+              {{- with printf `count by (affected_service) (swimlet_node_lost_services{cluster=%q,plan="none"})` (index $labels `cluster`) | query | sortByLabel "affected_service" }}
+              Services without a ready endpoint include
+              {{- range $i, $lost := . }}{{ if lt $i 3 }}{{ if $i }},{{ end }} {{ $lost.Labels.affected_service }}{{ end }}{{ end }}.
+              {{- end }}
+              Run `kubectl swimlet status` for the nodes and what swimlet has marked.
             runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletmanynodesfell"
         - alert: SwimletNodeDown
           expr: |-
-            max_over_time((
+            last_over_time((
               max by (cluster, affected_node) (
-                timestamp(swimlet_node_down_start_time_seconds{planned="false"}) - swimlet_node_down_start_time_seconds{planned="false"}
+                timestamp(swimlet_node_down_start_time_seconds) - swimlet_node_down_start_time_seconds{planned="false",held!="true"}
               ) >= 120
               unless on (cluster, affected_node) (
                 swimlet_node_down_start_time_seconds{alone="false"}
                 and on (cluster) max_over_time(count by (cluster) (
                   max by (cluster, affected_node) (
-                    timestamp(swimlet_node_down_start_time_seconds{planned="false",alone="false"}) - swimlet_node_down_start_time_seconds{planned="false",alone="false"}
+                    timestamp(swimlet_node_down_start_time_seconds) - swimlet_node_down_start_time_seconds{planned="false",held!="true",alone="false"}
                   ) >= 90
-                )[4m:]) >= 3
+                )[4m:15s]) >= 3
               )
               unless on (cluster, affected_node) (
                 swimlet_node_problem_start_time_seconds{state=~"observe|pause|breaker|shared_cause|unwritten|unconfirmed|silent"}
                 and on (cluster) swimlet_backstop{backstop="nothing"} == 1
               )
-            )[2m:])
+              or 0 * max by (cluster, affected_node) (
+                swimlet_node_problem_start_time_seconds{state="recovered"} or swimlet_node_down_start_time_seconds{held="true"}
+              )
+            )[2m:15s]) > 0
+            unless on (cluster, affected_node) (
+              swimlet_node_problem_start_time_seconds{state=~"observe|pause|breaker|shared_cause|unwritten|unconfirmed|silent"}
+              and on (cluster) swimlet_backstop{backstop="nothing"} == 1
+            )
           labels:
             severity: critical
             namespace: "swimlet-system"
           annotations:
-            summary: "Node {{ $labels.affected_node }} is down{{ range printf `topk(1, swimlet_node_down_start_time_seconds{cluster=%q,affected_node=%q})` $labels.cluster $labels.affected_node | query }} (verdict: {{ .Labels.verdict }}, cause: {{ .Labels.cause }}, marked: {{ .Labels.marked }}){{ end }}"
-            description: "Run `kubectl swimlet explain {{ $labels.affected_node }}`. Boot or repair the machine. If that takes longer, run `kubectl swimlet pause --node {{ $labels.affected_node }}`, or delete the Node."
+            summary: "Node {{ $labels.affected_node }} is down{{ range printf `topk(1, swimlet_node_down_start_time_seconds{cluster=%q,affected_node=%q})` (index $labels `cluster`) $labels.affected_node | query }} (verdict: {{ .Labels.verdict }}, cause: {{ .Labels.cause }}, marked: {{ .Labels.marked }}){{ end }}"
+            description: >-
+              {{ $node := printf `cluster=%q,affected_node=%q` (index $labels `cluster`) $labels.affected_node }}
+              {{- range printf `topk(1, swimlet_node_lost_services{%s})` $node | query }}
+              {{- if gt .Value 1.0 }}{{ .Value }} Services, such as {{ .Labels.affected_service }}, have
+              {{- else }}Service {{ .Labels.affected_service }} has{{ end }} no ready endpoint elsewhere.
+              {{ end }}
+              {{- range printf `max(swimlet_node_pods{%s,outcome="left_early"})` $node | query -}}
+              {{ .Value }} pod(s) left their Services early.
+              {{ end }}
+              {{- with printf `max by (outcome) (swimlet_node_pods{%s,outcome!="left_early"})` $node | query | sortByLabel "outcome" -}}
+              Pods that waited, by reason:
+              {{- range $i, $pods := . }}{{ if $i }},{{ end }} {{ $pods.Value }} {{ $pods.Labels.outcome }}{{ end }}.
+              {{ end -}}
+              Run `kubectl swimlet explain {{ $labels.affected_node }}`. Boot or repair the machine. If that takes longer, run
+              `kubectl swimlet pause --node {{ $labels.affected_node }} --for 4h`, or delete the Node.
             runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnodedown"
+        - alert: SwimletLastEndpointLost
+          expr: |-
+            last_over_time((
+              max by (cluster, affected_node) (swimlet_node_lost_services{plan=~"cordon|reclaim"})
+              and on (cluster, affected_node) max_over_time(swimlet_node_lost_services{plan=~"cordon|reclaim"}[2m] offset 1m)
+              or 0 * max by (cluster, affected_node) (
+                swimlet_node_problem_start_time_seconds{state="recovered"} or swimlet_node_lost_services{plan="hold"}
+              )
+            )[2m:15s]) > 0
+          labels:
+            severity: critical
+            namespace: "swimlet-system"
+          annotations:
+            summary: >-
+              Node {{ $labels.affected_node }} is down and had the last ready endpoint of
+              {{ $lost := printf `swimlet_node_lost_services{cluster=%q,affected_node=%q}` (index $labels `cluster`) $labels.affected_node }}
+              {{- range printf `topk(1, %s) or on (affected_node) topk(1, last_over_time(%s[4m]))` $lost $lost | query }}
+              {{- if gt .Value 1.0 }}{{ .Value }} Services, such as{{ else }}Service{{ end }} {{ .Labels.affected_service }}
+              {{- else }}a Service{{ end }}
+            description: "The node was cordoned or reclaimed by its cloud, and no other pod has taken over for a minute. Run `kubectl swimlet explain {{ $labels.affected_node }}`. Start the Service's pods on another node, or boot this one."
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletlastendpointlost"
         - alert: SwimletPausedWithoutFallback
           expr: |-
             (
@@ -144,7 +192,7 @@ spec:
             runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletpausedwithoutfallback"
         - alert: SwimletCoveredByNone
           expr: |-
-            max by (cluster) (swimlet_brake_engaged{brake="covered-by-none"}) == 1
+            max by (cluster) (swimlet_brake_engaged{brake="covered-by-none"} == 1 unless swimlet_brake_planned == 1)
           labels:
             severity: critical
             namespace: "swimlet-system"
@@ -174,12 +222,14 @@ spec:
             ) > 0
             and on (cluster)
             sum by (cluster) (
-              increase(swimlet_decisions_total{verdict=~"Unreachable|KubeletDown|ApiCutOff|HeartbeatSilent"}[5m])
+              rate(swimlet_decisions_total{verdict=~"Unreachable|KubeletDown|ApiCutOff|HeartbeatSilent"}[5m])
             ) > 0
             unless on (cluster)
             sum by (cluster) (
-              increase(swimlet_condition_writes_total{outcome=~"written|would_write|superseded|gone"}[5m])
+              rate(swimlet_condition_writes_total{outcome=~"written|would_write|superseded|gone"}[5m])
             ) > 0
+            unless on (cluster)
+            sum by (cluster) (swimlet_nodes_down{planned="false"}) == 0
           for: 1m
           labels:
             severity: critical
@@ -197,7 +247,7 @@ spec:
             namespace: "swimlet-system"
           annotations:
             summary: "Failed node {{ $labels.affected_node }} is Ready=Unknown, but its pods are still Ready"
-            description: "The pods still receive traffic from their Services, and Kubernetes may never mark them. A pause, a hold, observe mode or API errors keep swimlet from doing so. Run `kubectl swimlet mark-pods`."
+            description: "The pods still receive traffic from their Services, and Kubernetes may never mark them. A pause, observe mode or API errors keep swimlet from doing so. Run `kubectl swimlet mark-pods`."
             runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletpodspending"
         - alert: SwimletPodMarkRefused
           expr: |-
@@ -238,6 +288,9 @@ spec:
               )
               and on (cluster, instance) swimlet_fencer_leader == 1
             )
+            unless on (cluster, affected_node) (
+              swimlet_node_down_start_time_seconds{planned="true"} or swimlet_node_down_start_time_seconds{held="true"}
+            )
           for: 2m
           labels:
             severity: critical
@@ -248,7 +301,7 @@ spec:
             runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletfencestalled"
         - alert: SwimletTwoLeaders
           expr: |-
-            sum by (cluster) (swimlet_aggregator_leader) > 1
+            sum by (cluster) (swimlet_aggregator_leader and timestamp(swimlet_aggregator_leader) > time() - 75) > 1
           for: 1m
           labels:
             severity: critical
@@ -317,8 +370,11 @@ spec:
             runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletabsent"
         - alert: SwimletWritesFailing
           expr: |-
-            sum by (cluster) (increase(swimlet_condition_writes_total{outcome="failed"}[10m])) > 3
-            and sum by (cluster) (increase(swimlet_condition_writes_total{outcome="failed"}[4m])) > 0
+            sum by (cluster) (
+              last_over_time(swimlet_condition_writes_total{outcome="failed"}[10m])
+              - min_over_time(swimlet_condition_writes_total{outcome="failed"}[10m])
+            ) > 3
+            and sum by (cluster) (rate(swimlet_condition_writes_total{outcome="failed"}[4m])) > 0
           labels:
             severity: warning
             namespace: "swimlet-system"
@@ -329,7 +385,9 @@ spec:
         - alert: SwimletRepeatedBriefMarks
           expr: |-
             max by (cluster, affected_node) (swimlet_node_findings{finding="brief_mark"})
-            and on (cluster) sum by (cluster) (round(increase(swimlet_brief_marks_total[15m]))) >= 3
+            and on (cluster) sum by (cluster) (
+              last_over_time(swimlet_brief_marks_total[15m]) - min_over_time(swimlet_brief_marks_total[15m])
+            ) >= 3
           labels:
             severity: warning
             namespace: "swimlet-system"
@@ -337,6 +395,16 @@ spec:
             summary: "swimlet keeps marking nodes that were only paused, such as {{ $labels.affected_node }}"
             description: "At least three Nodes were marked Ready=Unknown in 15 minutes, and were back within a minute of their failure, without a reboot. Each mark can start a failover or an eviction. Find what pauses the nodes, or lengthen the node mark delay."
             runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletrepeatedbriefmarks"
+        - alert: SwimletNodeFlapping
+          expr: |-
+            max by (cluster, affected_node) (swimlet_node_findings{finding="flapping"})
+          labels:
+            severity: warning
+            namespace: "swimlet-system"
+          annotations:
+            summary: "Node {{ $labels.affected_node }} keeps losing its replicas"
+            description: "They left their Services at least three times in 30 minutes. Run `kubectl swimlet history {{ $labels.affected_node }}`. Drain the node until you have found the cause."
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnodeflapping"
         - alert: SwimletWritesWithheld
           expr: |-
             max by (cluster, affected_node) (swimlet_node_problem_start_time_seconds{state=~"pause|breaker|shared_cause"})
@@ -362,17 +430,32 @@ spec:
             summary: "swimlet has been paused for an hour"
             description: "It marks and fences no node. Run `kubectl swimlet status` for the reason, and `kubectl swimlet resume` if that no longer applies."
             runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletpaused"
-        - alert: SwimletPlannedNodeDown
+        - alert: SwimletHealthyNodeOnHold
           expr: |-
-            max_over_time(max by (cluster, affected_node) (
-              timestamp(swimlet_node_down_start_time_seconds{planned="true"}) - swimlet_node_down_start_time_seconds{planned="true"}
-            )[2m:]) >= 3600
+            max by (cluster, affected_node) (max_over_time(swimlet_node_findings{finding="healthy_on_hold"}[2m]))
+          for: 30m
           labels:
             severity: warning
             namespace: "swimlet-system"
           annotations:
-            summary: "Node {{ $labels.affected_node }} has been down for planned work for over an hour{{ range printf `topk(1, swimlet_node_down_start_time_seconds{cluster=%q,affected_node=%q})` $labels.cluster $labels.affected_node | query }} (verdict: {{ .Labels.verdict }}, cause: {{ .Labels.cause }}, marked: {{ .Labels.marked }}){{ end }}"
-            description: "It is cordoned, on hold or being removed. Finish the work on it, or delete the Node."
+            summary: "Node {{ $labels.affected_node }} has been healthy and on hold for 30 minutes"
+            description: "If it fails, swimlet will not mark it, and no alert will page. If the work is done, run `kubectl swimlet resume --node {{ $labels.affected_node }}`."
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimlethealthynodeonhold"
+        - alert: SwimletPlannedNodeDown
+          expr: |-
+            last_over_time((
+              max by (cluster, affected_node) (
+                timestamp(swimlet_node_down_start_time_seconds) - swimlet_node_down_start_time_seconds
+                unless swimlet_node_down_start_time_seconds{planned="false",held!="true"}
+              )
+              or 0 * max by (cluster, affected_node) (swimlet_node_problem_start_time_seconds{state="recovered"})
+            )[2m:15s]) >= 3600
+          labels:
+            severity: warning
+            namespace: "swimlet-system"
+          annotations:
+            summary: "Node {{ $labels.affected_node }} has been down for planned work for over an hour{{ range printf `topk(1, swimlet_node_down_start_time_seconds{cluster=%q,affected_node=%q})` (index $labels `cluster`) $labels.affected_node | query }} (verdict: {{ .Labels.verdict }}, cause: {{ .Labels.cause }}, marked: {{ .Labels.marked }}){{ end }}"
+            description: "It is cordoned, on hold, in maintenance, being removed or reclaimed by its cloud. Finish the work on it, or delete the Node."
             runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletplannednodedown"
         - alert: SwimletNoFencerLeader
           expr: |-
@@ -421,7 +504,7 @@ spec:
             runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletfenceoverdue"
         - alert: SwimletFenceActionsFailing
           expr: |-
-            sum by (cluster, action) (increase(swimlet_fencer_actions_total{outcome="failed"}[4m])) > 0
+            sum by (cluster, action) (rate(swimlet_fencer_actions_total{outcome="failed"}[4m])) > 0
           for: 9m
           labels:
             severity: warning
@@ -491,8 +574,8 @@ spec:
                   - sum by (cluster, instance) (swimlet_nodes{verdict=~"Left|InMaintenance"})
                 )[8m:1m]) > 0
                 or (
-                  increase(swimlet_heartbeat_requests_failed_total[30m]) > 3
-                  and increase(swimlet_heartbeat_requests_failed_total[4m]) > 0
+                  last_over_time(swimlet_heartbeat_requests_failed_total[30m]) - min_over_time(swimlet_heartbeat_requests_failed_total[30m]) > 3
+                  and rate(swimlet_heartbeat_requests_failed_total[4m]) > 0
                 )
               )
               and on (cluster, instance) swimlet_regime{regime=~"relaxed|external"} == 1
@@ -592,7 +675,7 @@ spec:
               swimlet_shared_cause_nodes
               and on (cluster, instance) swimlet_aggregator_leader == 1
             ) > 0
-            or sum by (cluster) (increase(swimlet_notices_total{kind="api_cut_off_many"}[4m])) > 0
+            or sum by (cluster) (rate(swimlet_notices_total{kind="api_cut_off_many"}[4m])) > 0
           labels:
             severity: warning
             namespace: "swimlet-system"
@@ -668,8 +751,8 @@ spec:
         - alert: SwimletRestartLoop
           expr: |-
             max by (cluster, node, instance) (
-              changes(swimlet_start_time_seconds[30m]) >= 4
-              and changes(swimlet_start_time_seconds[5m]) > 0
+              resets((-max_over_time(swimlet_start_time_seconds[1m]))[30m:1m]) >= 4
+              and max_over_time(swimlet_start_time_seconds[5m]) > min_over_time(swimlet_start_time_seconds[5m])
             )
           labels:
             severity: warning
@@ -680,7 +763,7 @@ spec:
             runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletrestartloop"
         - alert: SwimletQueueOverflow
           expr: |-
-            sum by (cluster, queue) (increase(swimlet_queue_dropped_total[4m])) > 0
+            sum by (cluster, queue) (rate(swimlet_queue_dropped_total[4m])) > 0
           for: 15m
           labels:
             severity: info

@@ -133,7 +133,7 @@ async fn two_nodes_are_unhealthy(mesh: &Mesh, prometheus: &Prometheus) {
     });
     blocked.await.unwrap();
     let parts = ["OthersUnhealthy", "repair of KernelDeadlock=True"];
-    wait_prints(mesh, &["explain", &names[0]], &parts).await;
+    wait_prints(mesh, &["explain", &names[0], "--verbose"], &parts).await;
     report("False").await;
     firing(prometheus, &[]).await;
 }

@@ -15,6 +15,7 @@ mod external;
 mod fencing;
 mod first_screen;
 mod night;
+mod planned;
 mod pod_network;
 
 use std::path::Path;
@@ -43,6 +44,12 @@ fn one_crash_fires_no_alert_and_gives_every_panel_data() {
 fn each_alert_fires_in_its_incident_and_resolves_afterwards() {
     let test = "each_alert_fires_in_its_incident_and_resolves_afterwards";
     after_one_crash(test, night::run_incidents);
+}
+
+#[test]
+#[ignore = "takes five minutes; .ci/full runs it"]
+fn planned_work_pages_only_for_a_lost_service() {
+    after_one_crash("planned_work_pages_only_for_a_lost_service", planned::run);
 }
 
 /// Starts a mesh, checks the alerts and the panels around one crash, and hands the mesh to `then`.
@@ -100,7 +107,7 @@ async fn crash_and_recover_without_alerts(mesh: &Mesh, prometheus: &Prometheus) 
     // docs/operate says how many series there are.
     let series = r#"max(scrape_samples_scraped{instance=~".+:10272"}) <= 87"#;
     prometheus.until_any(series).await;
-    let series = r#"max(scrape_samples_scraped{instance=~".+:10273"}) <= 330"#;
+    let series = r#"max(scrape_samples_scraped{instance=~".+:10273"}) <= 340"#;
     prometheus.until_any(series).await;
 
     // The kubelet returns before the agent, and reverts the mark.

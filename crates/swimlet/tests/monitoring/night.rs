@@ -47,10 +47,10 @@ struct Night {
 pub(crate) fn speed_up(rules: &str) -> String {
     let shorten = |word: &str| {
         let (number, unit) = word.split_at_checked(word.len().checked_sub(1)?)?;
-        let units = [("m", 60), ("h", 3_600), ("d", 86_400)];
+        let units = [("s", 1), ("m", 60), ("h", 3_600), ("d", 86_400)];
         let (_, unit_s) = units.into_iter().find(|(name, _)| *name == unit)?;
         let seconds = number.parse::<u64>().ok()? * unit_s / SPEED_UP;
-        Some(format!("{}s", seconds.min(MAX_DURATION_S)))
+        Some(format!("{}s", seconds.clamp(1, MAX_DURATION_S)))
     };
     let is_separator = |c: char| !c.is_alphanumeric();
     let pieces = rules.split_inclusive(is_separator).map(|piece| {
@@ -69,6 +69,7 @@ pub(crate) async fn run_incidents(mesh: Mesh, prometheus: Prometheus) {
         fired: crate::fencing::ALERTS.into(),
     };
     night.fired.extend(crate::external::ALERTS);
+    night.fired.extend(crate::planned::ALERTS);
     night.a_misconfigured_pool_joins().await;
     night.kubernetes_stops_watching_heartbeats().await;
     night.kubelets_lose_their_load_balancer().await;

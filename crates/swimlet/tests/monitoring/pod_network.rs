@@ -65,7 +65,12 @@ async fn fail_and_recover(mesh: &Mesh, prometheus: &Prometheus) {
     let parts = [finding, "Via agent node-6", "Host network: worst pairs"];
     wait_prints(mesh, &["network"], &parts).await;
     wait_prints(mesh, &["explain", "node-6"], &[finding]).await;
-    wait_prints(mesh, &["explain", "node-5"], &["none about this node"]).await;
+    wait_prints(
+        mesh,
+        &["explain", "node-5", "--verbose"],
+        &["none about this node"],
+    )
+    .await;
     wait_prints(mesh, &["doctor"], &[finding, "1 finding in total"]).await;
 
     firewall([]);

@@ -42,12 +42,13 @@ const VERDICTS: [(&str, &str); 13] = [
 ];
 
 /// What the table says for each state, and in which colour.
-const STATES: [(&str, &str, &str); 13] = [
+const STATES: [(&str, &str, &str); 14] = [
     ("marked", "Marked Ready=Unknown", "red"),
     ("pods_marked", "Replicas marked, Node delayed", "red"),
     ("observe", "Not marked: observe mode", "red"),
     ("pause", "Not marked: paused", "red"),
     ("hold", "Not marked: on hold", "orange"),
+    ("planned", "Not marked: planned work", "blue"),
     ("breaker", "Not marked: circuit breaker", "red"),
     ("shared_cause", "Not marked: shared cause", "red"),
     ("unwritten", "Not marked: write pending", "red"),

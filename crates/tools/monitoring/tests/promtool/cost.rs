@@ -1,16 +1,13 @@
 //! What the dashboard's queries cost a real Prometheus that has the series of 5,000 agents.
 
 use std::fmt::Write as _;
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
-use std::path::Path;
-use std::process::{Child, Command, Stdio};
 
 use serde_json::Value;
 use swimlet_monitoring::selectors;
 use swimlet_process::catalogue::{self, Metric, On};
 use temp_dir::TempDir;
 
+use crate::server::Server;
 use crate::{panels, promtool};
 
 const AGENTS: usize = 5_000;
@@ -21,8 +18,6 @@ const SAMPLE_EVERY_S: usize = 150;
 const END_S: u64 = 3_000;
 /// More than the transport or the mesh has counters.
 const OPEN_VALUES: usize = 50;
-
-struct Prometheus(Child);
 
 #[test]
 fn no_query_holds_five_million_samples_with_5000_agents() {
@@ -41,12 +36,12 @@ fn no_query_holds_five_million_samples_with_5000_agents() {
         file_name,
         data_name,
     ]);
-    let (_prometheus, address) = Prometheus::start(folder.path());
+    let prometheus = Server::prometheus(folder.path(), 60);
 
     let mut peaks = Vec::new();
     for panel in &panels {
         for target in panels::items(&panel["targets"]) {
-            peaks.push((peak(&address, panel, target), panel["title"].to_string()));
+            peaks.push((peak(&prometheus, panel, target), panel["title"].to_string()));
         }
     }
     let (most, title) = peaks.iter().max().unwrap();
@@ -61,16 +56,12 @@ fn steps(panel: &Value) -> Option<u64> {
 }
 
 /// The most samples that one query holds at a time.
-fn peak(address: &str, panel: &Value, target: &Value) -> u64 {
+fn peak(prometheus: &Server, panel: &Value, target: &Value) -> u64 {
     let expr = (target["expr"].as_str().unwrap())
         .replace("$cluster", "")
         .replace("$__rate_interval", "5m")
         .replace("$__interval", "1s")
         .replace("$__range", "5m");
-    let query: String = expr.bytes().fold(String::new(), |mut query, byte| {
-        write!(query, "%{byte:02X}").unwrap();
-        query
-    });
     let (path, when) = if target["instant"] == true {
         ("query", format!("time={END_S}"))
     } else {
@@ -78,12 +69,8 @@ fn peak(address: &str, panel: &Value, target: &Value) -> u64 {
         let start = END_S - steps(panel).unwrap();
         ("query_range", format!("start={start}&end={END_S}&step=1"))
     };
-    let answer = get(
-        address,
-        &format!("/api/v1/{path}?stats=all&{when}&query={query}"),
-    );
-    let answer: Value = serde_json::from_str(&answer).unwrap();
-    let peak = answer["data"]["stats"]["samples"]["peakSamples"].as_u64();
+    let answer = prometheus.query(&format!("{path}?stats=all&{when}"), &expr);
+    let peak = answer["stats"]["samples"]["peakSamples"].as_u64();
     peak.unwrap_or_else(|| panic!("{expr}: {answer}"))
 }
 
@@ -145,48 +132,4 @@ fn label_sets(metric: &Metric, named: impl Fn(&str) -> Option<Vec<String>>) -> V
         sets = longer.collect();
     }
     sets
-}
-
-impl Prometheus {
-    /// Starts it on the data in `folder`, and returns its address once it is ready.
-    fn start(folder: &Path) -> (Self, String) {
-        std::fs::write(folder.join("prometheus.yaml"), "").unwrap();
-        let child = Command::new("prometheus")
-            .args(["--config.file=prometheus.yaml", "--storage.tsdb.path=data"])
-            .arg("--web.listen-address=127.0.0.1:0")
-            .current_dir(folder)
-            .stderr(Stdio::piped())
-            .spawn();
-        let mut prometheus = Self(child.unwrap());
-        let (mut address, mut is_ready) = (None, false);
-        for line in BufReader::new(prometheus.0.stderr.as_mut().unwrap()).lines() {
-            let line = line.unwrap();
-            if let Some((_, listening)) = line.split_once("\"Listening on\" address=") {
-                address = Some(listening.to_owned());
-            }
-            is_ready |= line.contains("Server is ready");
-            if is_ready && address.is_some() {
-                break;
-            }
-        }
-        assert!(is_ready, "Prometheus has ended");
-        (prometheus, address.unwrap())
-    }
-}
-
-impl Drop for Prometheus {
-    fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
-/// HTTP/1.0, so that the body ends with the connection.
-fn get(address: &str, path: &str) -> String {
-    let mut stream = TcpStream::connect(address).unwrap();
-    write!(stream, "GET {path} HTTP/1.0\r\n\r\n").unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    answer.split_once("\r\n\r\n").unwrap().1.to_owned()
 }

@@ -1,4 +1,5 @@
-//! Validates the monitoring files with `promtool` and Prometheus, from Debian's package `prometheus`.
+//! Validates the monitoring files with `promtool` and Prometheus, from Debian's package `prometheus`, and with
+//! `VictoriaMetrics` and vmalert, from `victoria-metrics`.
 
 #![allow(
     clippy::panic,
@@ -7,8 +8,12 @@
 )]
 
 mod cost;
+mod engines;
 #[path = "../common/panels.rs"]
 mod panels;
+mod remote_write;
+mod server;
+mod timelines;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
