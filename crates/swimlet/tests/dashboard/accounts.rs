@@ -11,6 +11,11 @@ pub(crate) async fn shows_a_healthy_node_and_its_hold(mesh: &Mesh, browser: &mut
     }
     mesh.hold(4, Some("new <b>disk</b>")).await;
     browser.until("#node dl", "(new <b>disk</b>)");
+    browser.until("#node dl", "swimlet resume --node node-5 --kubeconfig ");
+    browser.until(
+        "#details",
+        "1 node on hold, which swimlet will not mark: node-5",
+    );
     mesh.hold(4, None).await;
 }
 
@@ -29,7 +34,7 @@ async fn a_restore_is_shown_although_the_verdict_lags() {
     live["episodes"] = json!([episode(&[name(0)], "replicas marked and restored")]);
     live["episodes"][0]["ended"] = json!(1);
     for (ended_ms_ago, end) in [
-        (json!(35_000), "ended after 9 s"),
+        (json!(34_100), "ended after 9 s"),
         (Value::Null, "ended, duration not measured"),
     ] {
         live["episodes"][0]["ended_ms_ago"] = ended_ms_ago;
@@ -137,13 +142,57 @@ async fn an_aggregator_without_accounts_does_not_pass_for_a_healthy_cluster() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pause_is_no_circuit_breaker_and_says_how_to_resume() {
     let mut live = cluster(3, |index| index == 0);
-    live["head"]["paused"] = json!("new switch");
+    live["head"]["paused"] = json!("expires=2030-01-02T03:04:05Z new switch");
     live["head"]["brakes"] = json!(["paused"]);
     let leader = Leader::start("paused", live).await;
     let (_dashboard, mut browser) = open(&leader, WINDOW);
-    for part in ["Paused", "new switch", "kubectl swimlet resume", &name(0)] {
+    for part in [
+        "2030",
+        "Reason: new switch",
+        &format!("{} resume --kubeconfig", program().display()),
+        &name(0),
+    ] {
         browser.until("#state", part);
     }
     browser.until("#facts", "Circuit breakers\nnone");
+    leader.end().await;
+}
+
+/// In observe mode and under a tripped breaker, no pod leaves, and the Service is lost all the same.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_cost_is_in_the_banner_the_list_and_the_incident() {
+    const COST: &str = "no endpoint elsewhere for shop/db; 0 pods left early";
+    let leader = Leader::start("cost", cluster(3, |_| false)).await;
+    let (_dashboard, mut browser) = open(&leader, WINDOW);
+    for (mode, brakes, word) in [
+        ("observe", json!([]), "Working"),
+        ("enforce", json!(["minority"]), "Restricted"),
+    ] {
+        let mut live = cluster(3, |index| index == 0);
+        (live["head"]["mode"], live["head"]["brakes"]) = (json!(mode), brakes);
+        let mut account = account("no", "breaker", mode);
+        account["cost"] = json!({ "lost_services": 1, "lost_service_names": ["shop/db"] });
+        (account["cost_summary"], account["plan"]) = (json!(COST), json!("cordon"));
+        live["accounts"][name(0)] = account;
+        live["episodes"] = json!([episode(&[name(0)], mode)]);
+        live["episodes"][0]["cost"] = json!(COST);
+        leader.become_(live);
+        browser.until("#list", &format!("{mode}; {COST}"));
+        browser.until("#list", "silent host, planned (cordon)");
+        browser.until("#down", "no endpoint was left for shop/db.");
+        browser.until("#episodes", COST);
+        assert_eq!(browser.text("#word"), word);
+    }
+    assert_eq!(browser.faults(), [&Value::Null; 0]);
+    leader.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_reports_not_ready_is_no_all_clear() {
+    let mut live = cluster(3, |_| false);
+    (live["words"][8], live["nodes"][0][4]) = (json!("False"), json!(8));
+    let leader = Leader::start("unready", live).await;
+    let (_dashboard, mut browser) = open(&leader, WINDOW);
+    browser.until("#headline", "1 of 3 nodes is not Ready");
     leader.end().await;
 }

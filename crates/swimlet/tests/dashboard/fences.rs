@@ -23,7 +23,7 @@ async fn fences_are_shown_as_text_until_they_end_and_without_an_aggregator() {
     for part in [
         "Pending, stalled",
         "NoProof: <img src=x onerror=hacked=1>\"'><script>hacked=1</script>\\u{202e}gnp",
-        "kubectl swimlet fence db-1",
+        "swimlet fence db-1 --kubeconfig ",
     ] {
         browser.until("#fences-list", part);
     }

@@ -84,3 +84,20 @@ async fn the_grid_does_not_move_under_the_pointer() {
     assert_eq!(browser.faults(), [&Value::Null; 0]);
     leader.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_focus_is_neither_lost_nor_hidden_behind_the_panel() {
+    let leader = Leader::start("focus", cluster(30, |index| index == 0)).await;
+    let (_dashboard, mut browser) = open(&leader, SMALL);
+    // The search replaces the button that has opened the panel.
+    open_panel(&mut browser, &name(0));
+    browser.press("Escape");
+    assert_eq!(browser.eval("document.activeElement.dataset.node"), name(0));
+
+    open_panel(&mut browser, &name(0));
+    let shift_tab = json!({ "type": "rawKeyDown", "key": "Tab", "code": "Tab", "windowsVirtualKeyCode": 9, "modifiers": 8 });
+    browser.call("Input.dispatchKeyEvent", shift_tab);
+    let state = "[document.activeElement.tagName, document.querySelector('#node').hidden]";
+    assert_eq!(browser.eval(state), json!(["BUTTON", true]));
+    leader.end().await;
+}

@@ -101,7 +101,11 @@ async fn the_page_shows_a_crash_and_a_leader_failover_in_a_real_mesh() {
     network::shows_the_hosts_of_a_real_mesh(&mut browser);
     accounts::shows_a_healthy_node_and_its_hold(&mesh, &mut browser).await;
 
+    open_panel(&mut browser, "node-6");
+    browser.eval("getSelection().selectAllChildren(document.querySelector('#node strong'))");
+    browser.until("#node", "Not updated while text is selected");
     mesh.kill(NODES - 1).await;
+    browser.until("#node strong", "Unreachable");
     browser.until("#headline", "1 of 6 nodes is down");
     browser.until("#list", "Unreachable (NoPacketFromHost)");
     browser.until("#down", "node-6: marked Ready=Unknown by swimlet");
@@ -114,6 +118,10 @@ async fn the_page_shows_a_crash_and_a_leader_failover_in_a_real_mesh() {
         browser.until(place, "silent host");
     }
     browser.until("#incidents", "node-6");
+    for place in ["#node dl", "#episodes", "#incidents"] {
+        browser.until(place, "0 pods left early");
+    }
+    assert!(!browser.text("#node dl").contains("verification round"));
 
     let leader = browser.text("#facts dd");
     let number = leader.strip_prefix("node-").unwrap();
@@ -130,6 +138,7 @@ async fn the_page_shows_a_crash_and_a_leader_failover_in_a_real_mesh() {
         assert!(banner.contains("node-6") && !is_wrong, "{banner}");
     }
     browser.until("#host-network", "its node is down");
+    assert!(!browser.text("main").contains("allow TCP"));
     assert_eq!(browser.faults(), [&Value::Null; 0]);
 }
 
@@ -221,6 +230,7 @@ async fn a_node_with_an_open_case_is_suspect() {
     browser.eval("document.querySelector('#list button').click()");
     browser.until("#node dl", "Heartbeat request");
     browser.until("#node dl", "sent 4");
+    browser.until("#node dl", " after 112 s");
     assert_eq!(browser.faults(), [&Value::Null; 0]);
     leader.end().await;
 }
@@ -435,6 +445,11 @@ async fn a_request_without_the_secret_path_or_for_another_host_is_rejected() {
         let answer = get(host, path);
         assert!(answer.starts_with("HTTP/1.1 404"), "{path}: {answer}");
     }
+    let answer = get(host, key.trim_end_matches('/'));
+    assert!(
+        answer.starts_with("HTTP/1.1 307") && answer.contains(&format!("location: /{key}")),
+        "{answer}"
+    );
     let live = format!("{key}live");
     assert!(get("evil.example:80", &live).starts_with("HTTP/1.1 421"));
     let answer = get(host, &live);

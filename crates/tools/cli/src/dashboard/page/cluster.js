@@ -43,7 +43,6 @@ export class Cluster {
         ...it,
         first: now - it.first_ms_ago,
         last: now - it.last_ms_ago,
-        endedAt: it.ended_ms_ago === null ? null : now - it.ended_ms_ago,
       }));
     }
     let moved = live.whole || live.gone.length > 0;
@@ -104,14 +103,16 @@ export class Cluster {
   }
 }
 
-/** Counts the nodes by category, in total, those that are alive but not Ready, and those that are cut off. */
+/** Counts the nodes by category, in total, those that are alive but not Ready, those that report NotReady, and those that are cut off. */
 function count(nodes) {
   const counts = Object.fromEntries([...KINDS.keys()].map((kind) => [kind, 0]));
   counts.unready = 0;
+  counts.notReady = 0;
   counts.cutOff = 0;
   for (const node of nodes) {
     counts[node.kind] += 1;
     if (node.kind === "alive" && node.ready !== "True") counts.unready += 1;
+    if (node.ready === "False") counts.notReady += 1;
     if (node.kind === "unseen" && node.account?.verdict === "MeshCutOff") counts.cutOff += 1;
   }
   counts.all = nodes.length;

@@ -1,5 +1,6 @@
 // The recorded incidents, in the words of `swimlet history`.
 
+import { command } from "./command.js";
 import { describeError, request } from "./request.js";
 import { element } from "./text.js";
 
@@ -13,7 +14,7 @@ export async function watchIncidents(list, body) {
     if (document.hidden) continue;
     const { value, error } = await request("history", ANSWER_WITHIN_MS);
     const { rows, summary = [] } = value ?? {};
-    if (rows?.length > ROWS_MAX) summary.push(["Note", `the latest ${ROWS_MAX} are shown; kubectl swimlet history lists more`]);
+    if (rows?.length > ROWS_MAX) summary.push(["Note", `the latest ${ROWS_MAX} are shown; ${command("history")} lists more`]);
     const lines = error ? [describeError(error)] : summary.map(([label, text]) => `${label}: ${text}`);
     list.replaceChildren(...lines.map((line) => element("li", {}, line)));
     // The rows outlast a failed request. Replacing equal ones would clear a selection.

@@ -42,6 +42,10 @@ export class DownNodes {
     const lines = [...groups].map(([text, names]) => [names.slice(0, most), names.length, text]);
     const ended = groups.size === 0 && cluster.hasAccounts && cluster.episodes.find((it) => it.ended === it.nodes);
     if (ended) lines.push([ended.names.slice(0, NAMED_MAX), ended.nodes, `${ended.outcome}; ${progress(ended)}`]);
+    const costly = cluster.down().filter(({ account }) => account.cost?.lost_services > 0);
+    const services = [...new Set(costly.flatMap(({ account }) => account.cost.lost_service_names))];
+    const others = services.length > 3 || costly.some(({ account }) => account.cost.lost_services > 3) ? " and others" : "";
+    if (costly.length > 0) lines.unshift([[costly[0].name], costly.length, `no endpoint was left for ${services.slice(0, 3).join(", ")}${others}`]);
     if (JSON.stringify(lines) === this.shown) return;
     this.shown = JSON.stringify(lines);
     replace(this.list, lines.map(([names, all, text]) => element("li", {}, ...links(names, all, this.open), `: ${text}.`)));
@@ -98,7 +102,7 @@ export class NodeList {
     const { account, began } = node;
     const name = label(node, this.cluster.hasAccounts);
     const isReported = name === node.verdict;
-    const verdict = element("td", {}, isReported ? `${name} (${node.rule})` : name, element("div", { className: "quiet" }, account?.summary ?? ""));
+    const verdict = element("td", {}, isReported ? `${name} (${node.rule})` : name, element("div", { className: "quiet" }, [account?.summary, account?.cost_summary].filter(Boolean).join("; ")));
     verdict.dataset.kind = node.kind;
     // The age of a verdict is not that of a failure.
     const since = began ?? (isReported && account?.health !== "down" ? node.since : null);
@@ -108,9 +112,9 @@ export class NodeList {
 }
 
 /** Says whether an episode has ended. */
-function progress({ nodes, ended, first, endedAt }) {
+function progress({ nodes, ended, first_ms_ago: first, ended_ms_ago: last }) {
   if (ended < nodes) return ended > 0 ? `ended for ${number(ended)} of them` : "open";
-  return endedAt === null ? "ended, duration not measured" : `ended after ${span(endedAt - first)}`;
+  return last === null ? "ended, duration not measured" : `ended after ${span(first - last)}`;
 }
 
 /** The recent incidents, newest first. */
@@ -135,6 +139,7 @@ export class Episodes {
     item.append(
       element("div", { className: "quiet" }, "Began ", ageOf(episode.first), " ago"),
       element("div", {}, element("strong", { textContent: episode.verdict || "Down" }), [what && ` (${what})`, outcome && `; ${outcome}`, `; ${progress(episode)}`].filter(Boolean).join("")),
+      element("div", {}, episode.cost ? `Cost: ${episode.cost}` : ""),
       element("div", {}, ...links(names, nodes, this.open)),
     );
     return item;

@@ -1,5 +1,6 @@
 // The panel with one node's verdict, evidence and earlier decisions.
 
+import { command } from "./command.js";
 import { describeError, request } from "./request.js";
 import { causeOf, count, element, label, plain, span } from "./text.js";
 
@@ -9,10 +10,15 @@ const EVERY_MS = 2_000;
 const LISTED_MAX = 12;
 
 export class NodePanel {
-  constructor({ root, title, close, body }) {
-    Object.assign(this, { root, title, body });
+  /** `fallback` gets the focus if the element that opened the panel is gone. */
+  constructor({ root, title, close, body, frozen, fallback }) {
+    Object.assign(this, { root, title, body, frozen, fallback });
     close.addEventListener("click", () => this.close());
     root.addEventListener("keydown", (event) => event.key === "Escape" && this.close());
+    // In a narrow window, the panel would cover what has the focus.
+    document.addEventListener("focusin", ({ target }) => {
+      if (!root.hidden && !root.contains(target) && getComputedStyle(root).position === "fixed") this.#hide();
+    });
   }
 
   /** Opens and focuses the panel. Closing it returns the focus to `from`. */
@@ -29,23 +35,32 @@ export class NodePanel {
   }
 
   close() {
+    // The lists replace their buttons whenever a node changes.
+    const same = [...document.querySelectorAll("button[data-node]")].find((button) => button.dataset.node === this.name);
+    this.#hide();
+    (this.from?.isConnected ? this.from : (same ?? this.fallback)).focus();
+  }
+
+  #hide() {
     clearInterval(this.timer);
     this.name = null;
     this.root.hidden = true;
-    if (this.from?.isConnected) this.from.focus();
   }
 
   async #load() {
     const name = this.name;
-    const selection = getSelection();
-    const isCopying = !selection.isCollapsed && this.root.contains(selection.anchorNode);
-    if (document.hidden || isCopying || this.loading) return;
+    if (document.hidden || this.loading) return;
     this.loading = true;
     const { value, error } = await request(`nodes/${encodeURIComponent(name)}`);
-    const content = value ? render(value, name) : [plain(describeError(error))];
     this.loading = false;
-    if (this.name === name) this.body.replaceChildren(...content);
-    else if (this.name) this.#load();
+    if (this.name !== name) return this.name && this.#load();
+    // A selection survives, unless the node's state has changed.
+    const state = JSON.stringify([name, value?.standing?.verdict, value?.standing?.account?.health]);
+    const selection = getSelection();
+    const isCopying = !selection.isCollapsed && this.body.contains(selection.anchorNode);
+    this.frozen.hidden = !isCopying || state !== this.state;
+    this.state = state;
+    if (this.frozen.hidden) this.body.replaceChildren(...(value ? render(value, name) : [plain(describeError(error))]));
   }
 }
 
@@ -70,12 +85,14 @@ function render(report, name) {
   }
   // As `required_hosts` in `explain.rs`.
   const required = found?.rounds === 0 && account?.health !== "down" ? ` (${found.need} required)` : "";
+  const rounds = found && account?.health !== "down" ? ` in ${count(found.rounds, "verification round")}` : "";
   const facts = [
     ["State", account?.summary],
+    ["Cost", account?.cost_summary],
     ["Next step in", account?.awaits_ms > 0 && `at least ${span(account.awaits_ms)}`],
     ["Cause", causeOf(account)],
     ["Failing for", account?.for_ms != null && span(account.for_ms)],
-    ["Hold", report.hold],
+    ["Hold", report.hold && `${report.hold}; to end it, run ${command(`resume --node ${name}`)}`],
     ["Ready", ready ? `${ready.status}${ready.reason ? `, ${ready.reason}` : ""}` : standing && "never reported"],
     ["Zone", report.zone],
     ["Agent", found?.agent],
@@ -83,7 +100,7 @@ function render(report, name) {
     ["Heartbeats", found && `${found.heartbeats}${found.heartbeats_silent_ms > 0 ? `; none seen for ${span(found.heartbeats_silent_ms)}` : ""}`],
     ["Heartbeat request", standing?.heartbeat_request && describeRequest(standing.heartbeat_request)],
     ["Proof check", report.proof?.state !== "not-needed" && report.proof?.summary],
-    ["Confirmed by", found && `${count(found.witnesses, "host")}${required} in ${count(found.rounds, "verification round")}`],
+    ["Confirmed by", found && `${count(found.witnesses, "host")}${required}${rounds}`],
     ["Weak evidence", found?.weakness],
     ["Flags", report.marks.join(", ")],
     ["Addresses", report.member?.addresses.join(", ")],
@@ -95,14 +112,14 @@ function render(report, name) {
     list("Failure reported by", report.accusers.map((it) => `${it.who} (${it.zone || "no zone"}), for ${span(it.since_ms)}`)),
     list("Verification results", report.verifiers.map((it) => `${it.who} (${it.zone || "no zone"}), ${span(it.ago_ms)} ago: ${it.found}`)),
     list("Earlier decisions", report.past.toReversed().map((it) => `${span(it.ago_ms)} ago: ${it.verdict}${it.outcome ? ` [${it.outcome}]` : ""}. ${it.summary}`)),
-    element("p", { className: "quiet" }, "For its Events and the other aggregators' decisions, run ", element("code", { textContent: `kubectl swimlet explain ${name}` })),
+    element("p", { className: "quiet" }, "For its Events and the other aggregators' decisions, run ", element("code", { textContent: command(`explain ${name} --verbose`) })),
   );
   return parts.filter(Boolean);
 }
 
 /** The latest heartbeat request and its answer. */
 function describeRequest({ asked_ms_ago: asked, answered_in_ms: took, summary }) {
-  return `${asked == null ? "" : `sent ${span(asked)} ago; `}${summary}${took == null ? "" : ` in ${took} ms`}`;
+  return `${asked == null ? "" : `sent ${span(asked)} ago; `}${summary}${took == null ? "" : took < 1_000 ? ` in ${took} ms` : ` after ${span(took)}`}`;
 }
 
 function list(title, texts) {

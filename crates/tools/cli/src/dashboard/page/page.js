@@ -21,7 +21,7 @@ const OLD_AFTER_MS = 7_000;
 const $ = (id) => document.getElementById(id);
 const cluster = new Cluster();
 new Fences({ root: $("fences"), note: $("fences-note"), table: $("fences-table"), body: $("fences-list") }).watch();
-const panel = new NodePanel({ root: $("node"), title: $("node-title"), close: $("node-close"), body: $("node-body") });
+const panel = new NodePanel({ root: $("node"), title: $("node-title"), close: $("node-close"), body: $("node-body"), frozen: $("node-frozen"), fallback: $("search") });
 const open = (name, from) => panel.open(name, from);
 const grid = new Grid($("zones"), $("legend"), [$("above"), $("legend")], open);
 const down = new DownNodes($("down"), open);
@@ -67,10 +67,13 @@ function showFacts({ head }) {
   );
 }
 
+/** These parts are not replaced while the user copies from them. */
+const isFrozen = () => !getSelection().isCollapsed && ["node", "fences-list", "network"].some((id) => $(id).contains(getSelection().anchorNode));
+
 function showPulse() {
   const isOld = updatedAt !== null && performance.now() - updatedAt > OLD_AFTER_MS;
   document.body.classList.toggle("old", isOld);
-  const text = updatedAt === null ? "connecting…" : isOld ? `stale: no update for ${age(updatedAt)}` : "live";
+  const text = updatedAt === null ? "connecting…" : isOld ? `stale: no update for ${age(updatedAt)}` : isFrozen() ? "not updated where text is selected" : "live";
   if ($("pulse").textContent !== text) $("pulse").textContent = text;
 }
 

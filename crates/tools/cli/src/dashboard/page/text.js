@@ -1,5 +1,7 @@
 // Formatting, and the page's status message. Untrusted strings only ever become text, never HTML.
 
+import { command } from "./command.js";
+
 /** Control, zero-width and bidirectional characters, with which one name could imitate another. */
 const HIDDEN = /[\p{Cc}\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff]/gu;
 
@@ -22,9 +24,9 @@ export const number = (value) => format.format(value);
 
 export const count = (value, what) => `${number(value)} ${what}${value === 1 ? "" : "s"}`;
 
-/** Formats a duration in one unit that fits its size. */
+/** Formats a duration in one unit that fits its size. It rounds down, as `age` in `text.rs` does. */
 export function span(ms) {
-  const seconds = Math.max(0, Math.round(ms / 1000));
+  const seconds = Math.max(0, Math.floor(ms / 1000));
   if (seconds < 120) return `${seconds} s`;
   if (seconds < 7_200) return `${Math.floor(seconds / 60)} min`;
   if (seconds < 172_800) return `${Math.floor(seconds / 3_600)} h`;
@@ -65,7 +67,7 @@ const CAUSES = new Map([
   ["api", "API cut off"],
 ]);
 
-export const causeOf = (account) => CAUSES.get(account?.cause) ?? account?.cause ?? "";
+export const causeOf = (account) => [CAUSES.get(account?.cause) ?? account?.cause, account?.plan && `planned (${account.plan})`].filter(Boolean).join(", ");
 
 /** The circuit breakers that have tripped. `brakes` also has a pause and a warning. */
 export const breakers = (head) => head.brakes.filter((brake) => brake !== "paused" && brake !== "covered-by-none");
@@ -76,8 +78,9 @@ const BRAKES = new Map([
   ["graded", "many nodes became unreachable within a minute, so every other reachable zone must confirm each failure"],
 ]);
 
-const DOCTOR = "Run kubectl swimlet doctor to diagnose the problem.";
+const DOCTOR = `Run ${command("doctor")} to diagnose the problem.`;
 const IN_TREE = "Failures are left to Kubernetes, whose own detection may be slow or off.";
+const DEFAULT_LEASES = "Failures are left to Kubernetes, which normally takes about 50 s with these default Leases.";
 const UNDETECTED = "Kubernetes' own detection is off, so nothing marks a failed node unless swimlet does.";
 /** As in `backstop.rs`: how long a failed node may stay unmarked, and how long with a hold. */
 const MARKED_WITHIN_MS = 60_000;
@@ -85,7 +88,7 @@ const HOLD_TOLERATED_FOR_MS = 20 * 60_000;
 
 /** Whether nothing stands behind swimlet, as in `RegimeStatus::backstop`. */
 const isAlone = (head) => head?.regime === "external";
-const fallback = (head) => (isAlone(head) ? UNDETECTED : IN_TREE);
+const fallback = (head) => (isAlone(head) ? UNDETECTED : head?.regime === "standard" ? DEFAULT_LEASES : IN_TREE);
 
 const sentence = (clause) => `${clause.charAt(0).toUpperCase()}${clause.slice(1)}.`;
 
@@ -98,7 +101,7 @@ export const looking = () => message("odd", "Waiting", "Looking for the new lead
 export function state(cluster, error) {
   const { head } = cluster;
   if (error?.state === "exited") {
-    return message("bad", "Disconnected", "The dashboard command has exited", "Run kubectl swimlet dashboard again. The data below is stale.");
+    return message("bad", "Disconnected", "The dashboard command has exited", `Run ${command("dashboard")} again. The data below is stale.`);
   }
   if (error?.state === "retrying") return message("odd", "Retrying", "The page gets no current data", sentence(error.why));
   if (error?.state === "lost") return looking();
@@ -139,7 +142,10 @@ function leaderState(cluster) {
   const { head, counts, nodes: all, failedMarks } = cluster;
   const [down, summary] = [cluster.down(), nodes(cluster)];
   if (head.paused !== null) {
-    return message("odd", "Paused", "An operator has paused all writes", `Reason: ${head.paused || "none given"}`, "Run kubectl swimlet resume to end the pause.", summary);
+    // As `pause_parts` in `election/pause.rs`.
+    const [, expiry, rest] = head.paused.match(/^expires=(\S+) ?(.*)$/s) ?? [];
+    const [until, reason] = Date.parse(expiry) ? [` until ${timeOfDay.format(new Date(expiry))}`, rest] : ["", head.paused];
+    return message("odd", "Paused", `An operator has paused all writes${until}`, `Reason: ${reason || "none given"}`, `Run ${command("resume")} to end the pause.`, summary);
   }
   const failed = failedMarks.find(({ node }) => down.some(({ name, account }) => name === node && account.marked !== "node"));
   if (failed) {
@@ -167,8 +173,9 @@ function leaderState(cluster) {
   const unseen = counts.unseen > 0 && `${count(counts.unseen, "node")} cannot be checked by peers; see the list below.`;
   const unready = counts.unready > 0 && `Reachable but not Ready, or not yet evaluated by this leader: ${count(counts.unready, "node")}.`;
   const suspected = counts.suspected > 0 && `${count(counts.suspected, "node")} suspected by peers; verification is in progress.`;
-  const isOdd = down.length > 0 || unknown || flaps || unready || counts.unseen * 2 > counts.all || counts.cutOff > 0;
-  return message(isOdd ? "odd" : "good", "Working", summary, unknown, suspected, unseen, unready, flaps);
+  const held = head.holds?.nodes > 0 && `${count(head.holds.nodes, "node")} on hold, which swimlet will not mark: ${Object.keys(head.holds.first).slice(0, 5).join(", ")}${head.holds.nodes > 5 ? " and others" : ""}.`;
+  const isOdd = down.length > 0 || held || unknown || flaps || unready || counts.notReady > 0 || counts.unseen * 2 > counts.all || counts.cutOff > 0;
+  return message(isOdd ? "odd" : "good", "Working", summary, unknown, suspected, unseen, unready, held, flaps);
 }
 
 function nodes({ counts, hasAccounts }) {
@@ -176,5 +183,6 @@ function nodes({ counts, hasAccounts }) {
   if (!hasAccounts) return "The leader does not say which nodes are down";
   if (down > 0) return `${number(down)} of ${count(counts.all, "node")} ${down === 1 ? "is" : "are"} down`;
   if (counts.cutOff > 0) return `${number(counts.cutOff)} of ${count(counts.all, "node")} cut off from peers`;
+  if (counts.notReady > 0) return `${number(counts.notReady)} of ${count(counts.all, "node")} ${counts.notReady === 1 ? "is" : "are"} not Ready`;
   return counts.all === 0 ? "The API server has no Nodes" : `No node is down (${number(counts.all)} in total)`;
 }
