@@ -52,7 +52,7 @@ reasons! {
     Paused, SHORTLY, "swimlet is paused by the swimlet.dev/pause annotation";
     Held, EVENTUALLY, "the node has the swimlet.dev/hold annotation";
     Maintenance, EVENTUALLY, "a condition of the node announces maintenance";
-    CircuitBreaker, AT_ONCE, "a circuit breaker has tripped; see kubectl swimlet status";
+    CircuitBreaker, AT_ONCE, "a circuit breaker has tripped; see `kubectl swimlet status`";
     ForeignTaint, EVENTUALLY, "an operator or another controller has set the out-of-service taint";
     BudgetExhausted, AT_ONCE, "the pool has reached maxFenced; repair or delete a fenced node";
     CoolingDown, NEVER, "another fence in the pool started less than cooldownSeconds ago";
@@ -63,7 +63,7 @@ reasons! {
     PlannedPowerOffDelay, NEVER, "the machine is on; waiting for plannedPowerOffDelaySeconds";
     NothingToRelease, NEVER, "no pod or volume waits for the node, so the fencer leaves it alone";
     StillOn, AT_ONCE, "the machine is on, and no method that reports this may cut its power";
-    NoProof, AT_ONCE, "no method proves that the machine is off; if you know that it is, run kubectl swimlet fence";
+    NoProof, AT_ONCE, "no method proves that the machine is off; if you know that it is, see `kubectl swimlet fence --help`";
     WouldPowerOff, NEVER, "observe mode: the fencer would cut the power";
     WouldRelease, NEVER, "observe mode: the machine is off, and the fencer would release its pods";
     Admitted, SHORTLY, "the fence has reserved a place in the budget";
@@ -74,7 +74,7 @@ reasons! {
     AwaitingReturn, NEVER, "the pods are released; the taint stays until the node is Ready with a new boot ID";
     LeftOff, NEVER, "the pods are released; powerOn does not apply to a node that left on purpose or is being removed";
     CannotPowerOn, AT_ONCE, "the pods are released, but no method can power the machine on";
-    NotRebooted, AT_ONCE, "the node is back without a reboot, so it was not off; check the method, then run kubectl swimlet unfence";
+    NotRebooted, AT_ONCE, "the node is back without a reboot, so it was not off; check the method, then see `kubectl swimlet unfence --help`";
     Unhealthy, NEVER, "the node matches an unhealthy condition; waiting for its duration";
     OthersUnhealthy, SHORTLY, "another node of the pool is unhealthy too, or has not recovered from its repair";
     NotDiagnosed, SHORTLY, "the leading aggregator has not confirmed the state of the node's kubelet";

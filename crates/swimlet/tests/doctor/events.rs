@@ -30,7 +30,11 @@ async fn a_nodes_events_need_the_users_own_permission() {
     let explain = || {
         let mut explain = Command::new(env!("CARGO_BIN_EXE_swimlet"));
         explain.env_clear().env("KUBECONFIG", &anna);
-        let text = explain.args(["explain", "a"]).output().unwrap().stdout;
+        let text = explain
+            .args(["explain", "a", "--verbose"])
+            .output()
+            .unwrap()
+            .stdout;
         Vec::from_iter(String::from_utf8_lossy(&text).split_whitespace()).join(" ")
     };
 

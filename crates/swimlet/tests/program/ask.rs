@@ -207,7 +207,7 @@ async fn a_person_sees_through_the_api_server_what_the_leader_holds() {
         .unwrap();
     place.start_aggregator().await;
 
-    let output = place.ask(&["status"]);
+    let output = place.ask(&["status", "--verbose"]);
     let page = text(&output);
     assert!(output.status.success(), "{page}");
     for part in [
@@ -220,7 +220,8 @@ async fn a_person_sees_through_the_api_server_what_the_leader_holds() {
         assert!(page.contains(part), "{part:?} is missing in:\n{page}");
     }
     assert!(
-        page.lines().all(|line| line.chars().count() <= 80),
+        page.lines()
+            .all(|line| line.chars().count() <= 80 || line.contains('`')),
         "{page}"
     );
     assert!(!page.contains('\u{1b}'), "colour without a terminal");

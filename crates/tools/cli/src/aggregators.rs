@@ -250,9 +250,14 @@ impl Discovery {
 
     /// Replaces the errors of the aggregators on these nodes, which can only guess at the cause.
     pub(super) fn attribute_errors_to_down_nodes(&mut self, down: &BTreeSet<String>) {
+        self.blame_nodes(down, "its node is down");
+    }
+
+    /// The same, with another reason.
+    pub(super) fn blame_nodes(&mut self, nodes: &BTreeSet<String>, why: &str) {
         for pod in &mut self.aggregators {
-            if pod.status.is_none() && down.contains(&pod.node) {
-                pod.error = Some(ErrorKind::Failed.because("its node is down"));
+            if pod.status.is_none() && nodes.contains(&pod.node) {
+                pod.error = Some(ErrorKind::Failed.because(why));
             }
         }
     }
@@ -451,7 +456,9 @@ async fn query_raw(
     let unreachable = |why: String| ErrorKind::Unreachable.because(why);
     let proxy_failed = |why: String| {
         let port = pod.port;
-        unreachable(if pod.ready {
+        unreachable(if pod.status.is_some() {
+            format!("{why}; it has stopped responding")
+        } else if pod.ready {
             format!("{why}; if its node is up, allow TCP {port} from the API server to it")
         } else {
             format!("{why}; its pod is not Ready")

@@ -33,7 +33,10 @@ pub(crate) fn with_flags(status: Option<&v1::Status>, flags: Controller, mixed: 
     }
     let grace_s = flags.grace.as_ref().map(Duration::as_secs_f64);
     report.grace_s = grace_s.or(report.grace_s).filter(|_| !mixed);
-    report.backstop()
+    match report.backstop() {
+        Backstop::DefaultLeases if mixed => Backstop::Unknown,
+        backstop => backstop,
+    }
 }
 
 /// Whether only some of these controller managers leave detection to swimlet.
@@ -53,7 +56,10 @@ pub(crate) fn describe(backstop: Backstop) -> String {
         Backstop::Nothing => "Kubernetes' own detection is off, so nothing marks a failed node \
                               unless swimlet does"
             .to_owned(),
-        _ => format!("{left}, whose own detection may be slow or off"),
+        Backstop::DefaultLeases => {
+            format!("{left}, which normally takes about 50 s with these default Leases")
+        }
+        Backstop::Unknown => format!("{left}, whose own detection may be slow or off"),
     }
 }
 

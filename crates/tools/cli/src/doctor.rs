@@ -62,7 +62,7 @@ struct Check {
 
 /// The JSON output.
 #[derive(Debug, Serialize)]
-struct Findings {
+pub(super) struct Findings {
     health: Health,
     checks: Vec<Check>,
     /// Why swimlet cannot take the place of node Leases. scripts/kubeadm-leases reads it.
@@ -72,29 +72,34 @@ struct Findings {
 /// Runs the checks and prints them. Exits with 0 if all pass, 1 if one warns or cannot run, and 2
 /// if one fails.
 pub(super) async fn run(config: &ClientConfig) -> ExitCode {
-    let (checks, unmet_lease_requirements) = match Cluster::connect(config).await {
-        Ok(cluster) => {
-            let facts = Facts::gather(&cluster).await;
-            (checks::all(&facts), checks::unmet_requirements(&facts))
-        }
-        Err(error) => (
+    let findings = match Cluster::connect(config).await {
+        Ok(cluster) => Findings::gather(&cluster).await,
+        Err(error) => Findings::new(
             vec![Check::failed("API server", error.to_string())],
             vec![checks::NO_AGGREGATOR],
         ),
     };
-    let findings = Findings {
-        health: worst(&checks),
-        checks,
-        unmet_lease_requirements,
-    };
-    super::print(config.output, &config.namespace, &findings, || {
-        page(&findings)
-    });
+    super::print(config.output, &findings, || page(&findings));
     ExitCode::from(match findings.health {
         Health::Ok => 0,
         Health::Unknown | Health::Warning => 1,
         Health::Failed => 2,
     })
+}
+
+impl Findings {
+    pub(super) async fn gather(cluster: &Cluster) -> Self {
+        let facts = Facts::gather(cluster).await;
+        Self::new(checks::all(&facts), checks::unmet_requirements(&facts))
+    }
+
+    fn new(checks: Vec<Check>, unmet_lease_requirements: Vec<&'static str>) -> Self {
+        Self {
+            health: worst(&checks),
+            checks,
+            unmet_lease_requirements,
+        }
+    }
 }
 
 impl Check {
@@ -134,7 +139,7 @@ fn worst(checks: &[Check]) -> Health {
     health.max().unwrap_or(Health::Unknown)
 }
 
-fn page(findings: &Findings) -> Page {
+pub(super) fn page(findings: &Findings) -> Page {
     let mut page = Page::default();
     for check in &findings.checks {
         let (label, tone) = match check.health {

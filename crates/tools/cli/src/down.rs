@@ -5,13 +5,33 @@ use std::collections::BTreeSet;
 use swimlet_api::v1::RefusedPod;
 use swimlet_api::v1::Standing;
 use swimlet_api::v1::account::{Account, Health, Marked};
+use swimlet_api::v1::history::describe_plan;
 use swimlet_api::v1::live::{FailedMark, Update};
 use swimlet_judge::{HEARD_WITHIN, Verdict};
 
+use crate::requests::is_suspect;
 use crate::text::age;
 
 pub(super) fn is_down(node: &Standing) -> bool {
     (node.account.as_ref()).is_some_and(|account| account.health == Health::Down)
+}
+
+/// Names the node's state. Its reported verdict lags, and hides a failure whose mark is suppressed.
+pub(super) fn label(node: &Standing) -> String {
+    let account = node.account.as_ref().filter(|it| !it.verdict.is_empty());
+    match account.map_or(&node.verdict, |account| &account.verdict) {
+        verdict if is_down(node) && verdict == "Alive" => "Down".to_owned(),
+        _ if !is_down(node) && is_suspect(node) => "Suspect".to_owned(),
+        verdict if node.verdict == "Withheld" && *verdict != node.verdict => {
+            format!("{verdict} (Withheld)")
+        }
+        verdict => verdict.clone(),
+    }
+}
+
+/// Whether its kubelet reports that it is not ready.
+pub(super) fn is_not_ready(node: &Standing) -> bool {
+    node.ready == "False" && !is_down(node)
 }
 
 /// Says since when a node has failed and why, what has been done, and what comes next.
@@ -22,7 +42,14 @@ pub(super) fn describe(account: &Account) -> String {
         "suspect"
     };
     let since = account.for_ms.map(|ms| format!(" for {}", age(ms)));
-    let cause = (!account.cause.is_empty()).then(|| format!(" ({})", account.describe_cause()));
+    let cause = (!account.cause.is_empty()).then(|| account.describe_cause().to_owned());
+    let plan =
+        (!account.plan.is_empty()).then(|| format!("planned: {}", describe_plan(&account.plan)));
+    let cause = cause
+        .into_iter()
+        .chain(plan)
+        .reduce(|cause, plan| format!("{cause}; {plan}"));
+    let cause = cause.map(|cause| format!(" ({cause})"));
     let left = account.awaits_ms.map(|ms| format!(" ({} left)", age(ms)));
     let [since, cause, left] = [since, cause, left].map(Option::unwrap_or_default);
     format!("{health}{since}{cause}: {}{left}", account.summary)

@@ -49,7 +49,10 @@ pub fn commands() -> [Command; 2] {
              0 if it measured until new requests recovered and the Node was marked, with a working \
              control plane, otherwise with 1.",
         )
-        .arg((node.value_parser(value_parser!(NodeName))).help("The Node whose power you will cut"))
+        .arg(
+            (node.value_parser(|text: &str| crate::text::node_name(text).parse::<NodeName>()))
+                .help("The Node whose power you will cut"),
+        )
         .arg((limit.default_value("600")).help("How long to wait for the cut and the recovery"))
         .arg(impact::assumptions_flag())
         .args(setting_arguments(SettingsFor::Client));
@@ -81,8 +84,8 @@ pub(crate) async fn run(cluster: &Cluster, options: Options, output: Output) -> 
 
 async fn drill(cluster: &Cluster, options: &Options, output: Output) -> Result<ExitCode> {
     let show = |page: Page| match output {
-        Output::Text => page.in_namespace(&cluster.namespace).print(),
-        Output::Json => page.in_namespace(&cluster.namespace).print_to_stderr(),
+        Output::Text => page.print(),
+        Output::Json => page.print_to_stderr(),
     };
     let plan = Plan::make(cluster, options).await?;
     let mut page = plan.expected.page();
@@ -102,7 +105,7 @@ async fn drill(cluster: &Cluster, options: &Options, output: Output) -> Result<E
         let slow = causes::of(timeline, plan.is_control_plane);
         let report = json!({ "node": options.node, "expected": plan.expected, "result": ending,
             "timeline": timeline, "slow": slow, "left_out": left_out });
-        crate::print(output, &cluster.namespace, &report, || causes::page(&slow));
+        crate::print(output, &report, || causes::page(&slow));
     }
     // The objects are removed even if the measurement failed.
     let removed = tokio::select! {

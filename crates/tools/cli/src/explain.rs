@@ -1,5 +1,7 @@
 //! `swimlet explain NODE`: one node's verdict, evidence, fence, earlier decisions and Events.
 
+mod evidence;
+
 use std::process::ExitCode;
 
 use anyhow::Context;
@@ -15,17 +17,33 @@ use super::aggregators::Discovery;
 use super::backstop;
 use super::cluster::Cluster;
 use super::connections::NodeConnections;
-use super::down::{describe, is_down};
+use super::down::{describe, is_down, label};
 use super::fencing::{self, NodeFencing};
 use super::network::node::NodeNetwork;
-use super::requests::{self, is_suspect};
 use super::status::show_errors;
-use super::text::{Page, Tone, age, as_u64, count, sanitize};
+use super::text::{Page, Tone, age, sanitize};
+use crate::Detail;
 use crate::config::Output;
+use evidence::show_evidence;
 use swimlet_api::v1;
 
 /// How many of the latest Events are shown.
 const EVENTS_MAX: usize = 10;
+/// The Events that every kubelet records at its start. They would displace those of the failure.
+const ROUTINE_EVENTS: [&str; 5] = [
+    "NodeAllocatableEnforced",
+    "NodeHasNoDiskPressure",
+    "NodeHasSufficientMemory",
+    "NodeHasSufficientPID",
+    "RegisteredNode",
+];
+
+/// Like the Event of a Node's mark, these repeat the evidence of a decision.
+const EVENTS_WITH_EVIDENCE: [&str; 3] = [
+    "NodeMarkDelayed",
+    "WouldMarkPodsNotReady",
+    "WouldSetReadyUnknown",
+];
 
 /// The command's data, and its JSON output.
 #[derive(Debug, Default, Serialize)]
@@ -79,13 +97,19 @@ struct EventInfo {
 }
 
 /// Queries the cluster and prints the result.
-pub(super) async fn run(cluster: &Cluster, node: &str, output: Output) -> anyhow::Result<ExitCode> {
+pub(super) async fn run(
+    cluster: &Cluster,
+    node: &str,
+    detail: Detail,
+    output: Output,
+) -> anyhow::Result<ExitCode> {
     let name: NodeName = node
         .parse()
         .with_context(|| format!("invalid Node name {:?}", sanitize(node)))?;
     let explanation = gather(cluster, name.as_str()).await;
-    super::print(output, &cluster.namespace, &explanation, || {
-        page(&explanation)
+    super::print(output, &explanation, || match detail {
+        Detail::Brief => brief_page(&explanation),
+        Detail::Verbose => page(&explanation),
     });
     let known = explanation
         .report
@@ -230,8 +254,20 @@ fn recent_events(events: Vec<Event>, cluster: &Cluster) -> Vec<EventInfo> {
         })
         .collect();
     recent.sort_by_key(|event| std::cmp::Reverse(event.ago_s));
-    let skipped = recent.len().saturating_sub(EVENTS_MAX);
+    let mut notable = recent
+        .iter()
+        .enumerate()
+        .filter(|(_, event)| !event.is_routine());
+    let skipped = notable
+        .nth_back(EVENTS_MAX - 1)
+        .map_or(0, |(index, _)| index);
     recent.split_off(skipped)
+}
+
+impl EventInfo {
+    fn is_routine(&self) -> bool {
+        ROUTINE_EVENTS.contains(&self.reason.as_str())
+    }
 }
 
 /// Renders one aggregator's response, for tests and the fuzz targets.
@@ -244,57 +280,53 @@ pub(super) fn page_of(report: v1::NodeReport) -> Page {
     })
 }
 
+/// Leaves out what would change the verdict, unless that fits the screen too.
+fn brief_page(explanation: &Explanation) -> Page {
+    let build = |has_changes| {
+        let mut page = what_is_wrong(explanation, has_changes);
+        if explanation.fencing.needs_attention() {
+            explanation.fencing.show_policies(&mut page);
+            explanation.fencing.show_fence(&mut page);
+        }
+        if let Some(network) = explanation
+            .pod_network
+            .as_ref()
+            .filter(|it| it.needs_attention())
+        {
+            network.show(&mut page);
+        }
+        show_errors(&mut page, &explanation.discovery);
+        page.paragraph(&format!(
+            "Add --verbose for the evidence, or run `swimlet history {}`.",
+            explanation.node
+        ));
+        page
+    };
+    Some(build(true))
+        .filter(Page::fits_screen)
+        .unwrap_or_else(|| build(false))
+}
+
+/// The text with `--verbose`.
 fn page(explanation: &Explanation) -> Page {
-    let mut page = Page::default();
-    page.heading(&format!("Node {}", explanation.node));
-    if let Some(node) = &explanation.api {
-        let since = node
-            .since_s
-            .map(|seconds| u64::try_from(seconds).unwrap_or_default());
-        let since = since.map(|seconds| format!(" for {}", age(seconds * 1_000)));
-        let text = format!(
-            "{}{}{}: {} {}",
-            node.ready,
-            since.unwrap_or_default(),
-            set_by(node),
-            node.reason,
-            node.message
-        );
-        let tone = if node.ready == "True" {
-            Tone::Good
-        } else {
-            Tone::Bad
-        };
-        page.row("Ready", &text, tone);
-        if let Some(reason) = &node.hold {
-            let text = format!("{reason}: swimlet will not mark this node");
-            page.row("Hold", &text, Tone::Warning);
-        }
-    }
-    if let Some(error) = &explanation.mark_error {
-        page.row("Mark failed", error, Tone::Bad);
-    }
-    if let Some(refused) = (explanation.report.as_ref()).and_then(|it| it.refused_pod.as_ref()) {
-        let text = format!("{} is still Ready: {}", refused.pod, refused.error);
-        page.row("Pod refused", &text, Tone::Bad);
-    }
+    let mut page = what_is_wrong(explanation, true);
     explanation.fencing.show_policies(&mut page);
-    match &explanation.report {
-        Some(report) => {
-            show_verdict(&mut page, report);
-            if may_stay_unmarked(report, explanation.api.as_ref()) {
-                let fallback = backstop::of(explanation.discovery.best_status());
-                page.row("Fallback", &backstop::describe(fallback), Tone::Plain);
-            }
-            show_evidence(&mut page, report);
+    if let Some(node) = explanation
+        .api
+        .as_ref()
+        .filter(|node| node.ready != "False" && !node.message.is_empty())
+    {
+        page.row("Message", &node.message, Tone::Plain);
+    }
+    if let Some(report) = &explanation.report {
+        if report.leads {
+            page.row(
+                "Reported by",
+                &format!("{}, the leader", report.told_by),
+                Tone::Plain,
+            );
         }
-        None => {
-            let why = match explanation.discovery.best_status() {
-                Some(_) => "no aggregator returned it",
-                None => explanation.discovery.why_no_status(),
-            };
-            page.row("Verdict", &format!("unknown: {why}"), Tone::Warning);
-        }
+        show_evidence(&mut page, report);
     }
     explanation.fencing.show_fence(&mut page);
     if let Some(connections) = &explanation.connections {
@@ -306,6 +338,80 @@ fn page(explanation: &Explanation) -> Page {
     show_decisions_and_events(&mut page, explanation);
     show_errors(&mut page, &explanation.discovery);
     page
+}
+
+fn what_is_wrong(explanation: &Explanation, has_changes: bool) -> Page {
+    let (mut page, node) = (Page::default(), explanation.api.as_ref());
+    page.heading(&format!("Node {}", explanation.node));
+    // The verdict of such a node is Alive.
+    let is_not_ready = |node: &&NodeInfo| node.ready == "False";
+    node.iter()
+        .copied()
+        .filter(is_not_ready)
+        .for_each(|node| show_ready(&mut page, node));
+    if let Some(report) = &explanation.report {
+        show_verdict(&mut page, report);
+    } else {
+        let why = match explanation.discovery.best_status() {
+            Some(_) => "no aggregator returned it",
+            None => explanation.discovery.why_no_status(),
+        };
+        page.row("Verdict", &format!("unknown: {why}"), Tone::Warning);
+    }
+    if let Some(error) = &explanation.mark_error {
+        page.row("Mark failed", error, Tone::Bad);
+    }
+    if let Some(refused) = (explanation.report.as_ref()).and_then(|it| it.refused_pod.as_ref()) {
+        let text = format!("{} is still Ready: {}", refused.pod, refused.error);
+        page.row("Pod refused", &text, Tone::Bad);
+    }
+    node.iter()
+        .filter(|node| !is_not_ready(node))
+        .for_each(|node| show_ready(&mut page, node));
+    if let Some(hold) = node.and_then(|node| node.hold.as_deref().map(crate::caller::literal)) {
+        let text = format!(
+            "{hold}: swimlet will not mark this node; end it with `swimlet resume --node {}`",
+            explanation.node
+        );
+        page.row("Hold", &text, Tone::Warning);
+    }
+    if let Some(report) = &explanation.report {
+        show_circumstances(&mut page, report, has_changes);
+        if may_stay_unmarked(report, node) {
+            let fallback = backstop::of(explanation.discovery.best_status());
+            page.row("Fallback", &backstop::describe(fallback), Tone::Plain);
+        }
+    }
+    page
+}
+
+fn show_ready(page: &mut Page, node: &NodeInfo) {
+    let since = node
+        .since_s
+        .map(|seconds| u64::try_from(seconds).unwrap_or_default());
+    let since = since.map(|seconds| format!(" for {}", age(seconds * 1_000)));
+    // swimlet's own message repeats the verdict.
+    let message = if node.ready == "False" {
+        &node.message
+    } else {
+        ""
+    };
+    let text = format!(
+        "{}{}{}: {} {message}",
+        node.ready,
+        since.unwrap_or_default(),
+        set_by(node),
+        node.reason
+    );
+    page.row(
+        "Ready",
+        &text,
+        if node.ready == "True" {
+            Tone::Good
+        } else {
+            Tone::Bad
+        },
+    );
 }
 
 /// Whether the Node is not marked, and swimlet would not or could not mark it quickly.
@@ -336,26 +442,44 @@ fn show_verdict(page: &mut Page, report: &v1::NodeReport) {
         page.row("Verdict", &text, Tone::Bad);
         return;
     };
-    let tone = match standing.verdict.as_str() {
-        "Alive" if !standing.suspected => Tone::Good,
-        "Alive" | "Unmonitored" | "Left" => Tone::Warning,
+    let label = label(standing);
+    let tone = match label.as_str() {
+        "Alive" if standing.ready != "False" => Tone::Good,
+        "Alive" | "Suspect" | "Unmonitored" | "Left" => Tone::Warning,
         _ => Tone::Bad,
     };
-    if is_suspect(standing) {
-        page.row("Verdict", "Suspect", tone);
-    } else {
-        let text = format!("{} for {}", standing.verdict, age(standing.since_ms));
-        page.row("Verdict", &text, tone);
-        page.row("Rule", &standing.rule, Tone::Plain);
+    let is_reported = label == standing.verdict || standing.verdict == Verdict::Withheld.as_str();
+    // The age of a verdict is not that of a failure.
+    let since = (label == standing.verdict && !is_down(standing))
+        .then(|| format!(" for {}", age(standing.since_ms)));
+    page.row(
+        "Verdict",
+        &format!("{label}{}", since.unwrap_or_default()),
+        tone,
+    );
+    if let Some(account) = &standing.account {
+        if !account.summary.is_empty() {
+            page.row("State", &describe(account), Tone::Warning);
+        }
+        if let Some(cost) = &account.cost {
+            page.row(
+                "Cost",
+                &cost.describe(),
+                if cost.lost_services > 0 {
+                    Tone::Bad
+                } else {
+                    Tone::Plain
+                },
+            );
+        }
     }
     page.row("Because", &report.because, Tone::Plain);
-    if let Some(account) = standing
-        .account
-        .as_ref()
-        .filter(|it| !it.summary.is_empty())
-    {
-        page.row("State", &describe(account), Tone::Warning);
+    if is_reported {
+        page.row("Rule", &standing.rule, Tone::Plain);
     }
+}
+
+fn show_circumstances(page: &mut Page, report: &v1::NodeReport, has_changes: bool) {
     let observes = report.mode == "observe";
     if observes {
         page.row(
@@ -364,128 +488,19 @@ fn show_verdict(page: &mut Page, report: &v1::NodeReport) {
             Tone::Warning,
         );
     }
-    for (index, change) in report.changed_by.iter().enumerate() {
+    for (index, change) in report.changed_by.iter().enumerate().filter(|_| has_changes) {
         let label = if index == 0 { "Changes if" } else { "" };
         page.row(label, change, Tone::Plain);
     }
     if !report.marks.is_empty() {
         page.row("Flags", &report.marks.join(", "), Tone::Warning);
     }
-    let role = if report.leads {
-        "the leader"
-    } else {
-        "a standby: it does not verify or decide, so its view may lag"
-    };
-    page.row(
-        "Reported by",
-        &format!("{}, {role}", report.told_by),
-        Tone::Plain,
-    );
-}
-
-fn show_evidence(page: &mut Page, report: &v1::NodeReport) {
-    let Some(standing) = &report.standing else {
-        return;
-    };
-    page.heading("Evidence");
-    let last = |verb: &str, ms: Option<u64>| match ms {
-        Some(ms) => format!("last {verb} {} ago", age(ms)),
-        None => format!("not {verb} since this aggregator started"),
-    };
-    let mut text = last("seen", standing.heard_ms_ago);
-    match &report.member {
-        Some(member) => {
-            let addresses: Vec<_> = member.addresses.iter().map(ToString::to_string).collect();
-            text = format!(
-                "{text}; {} in the mesh, at {}",
-                member.state,
-                addresses.join(", ")
-            );
-        }
-        None => text.push_str("; not in the mesh"),
-    }
-    page.row("Agent", &text, Tone::Plain);
-    let mut text = last("seen to change", report.heartbeat_ms_ago);
-    if !standing.suspected {
-        text.push_str("; swimlet does not read its Lease while peers can reach it");
-    }
-    page.row("Heartbeat", &text, Tone::Plain);
-    if let Some(request) = &standing.heartbeat_request {
-        let text = format!("heartbeat request: {}", requests::of_node(request));
-        page.row("Kubelet", &text, Tone::Plain);
-    }
-    if let Some(proof) = report
-        .proof
-        .as_ref()
-        .filter(|proof| proof.state != "not-needed")
-    {
-        page.row("Proof check", &proof.summary, Tone::Plain);
-    }
-    if let Some(checks) = report.found.as_ref().filter(|_| standing.suspected) {
+    if !report.leads {
         let text = format!(
-            "agent: {}; kubelet port: {}; heartbeats: {}",
-            checks.agent, checks.port, checks.heartbeats
+            "{}, a standby: it does not verify or decide, so its view may lag",
+            report.told_by
         );
-        page.row("Checks", &text, Tone::Plain);
-        let mut text = format!(
-            "{}{} in {} verification rounds; failing for {}",
-            count(as_u64(checks.witnesses), "host"),
-            required_hosts(checks, standing),
-            checks.rounds,
-            age(checks.stood_ms)
-        );
-        if let Some(weakness) = &checks.weakness {
-            text.push_str(&format!("; weak evidence: {weakness}"));
-        }
-        page.row("Confirmed by", &text, Tone::Plain);
-    }
-    if let Some(self_report) = &report.own_word {
-        let fails = |what: &str, ms: Option<u64>| match ms {
-            Some(ms) => format!("{what} had been failing for {}", age(ms)),
-            None => format!("{what} was working or had not been checked"),
-        };
-        let text = format!(
-            "{} ago: {}; {}",
-            age(self_report.ago_ms),
-            fails("the kubelet", self_report.kubelet_fails_ms),
-            fails("the connection to the API server", self_report.api_fails_ms)
-        );
-        page.row("Self-report", &text, Tone::Plain);
-    }
-    show_reporters_and_verifiers(page, report);
-}
-
-/// Names the number of required hosts only until it is reached. A round counts with fewer if some hosts
-/// have no path to the node, and a node that is down is verified less often.
-fn required_hosts(checks: &v1::Found, standing: &v1::Standing) -> String {
-    if checks.rounds == 0 && !is_down(standing) {
-        format!(" ({} required)", checks.need)
-    } else {
-        String::new()
-    }
-}
-
-/// Adds the tables of the members that reported the node's failure, and of those that checked it.
-fn show_reporters_and_verifiers(page: &mut Page, report: &v1::NodeReport) {
-    if !report.accusers.is_empty() {
-        let mut rows = vec![["REPORTED BY", "ZONE", "SINCE"].map(str::to_owned)];
-        rows.extend(report.accusers.iter().map(|accuser| {
-            let how = if accuser.unasked { "" } else { ", on request" };
-            let since = format!("{}{how}", age(accuser.since_ms));
-            [accuser.who.clone(), accuser.zone.clone(), since]
-        }));
-        page.table(&rows);
-    }
-    if !report.verifiers.is_empty() {
-        let mut rows = vec![["VERIFIED BY", "AGO", "RESULT"].map(str::to_owned)];
-        rows.extend(report.verifiers.iter().map(|verifier| {
-            [
-                verifier.who.clone(),
-                age(verifier.ago_ms),
-                verifier.found.clone(),
-            ]
-        }));
-        page.table(&rows);
+        page.row("Reported by", &text, Tone::Plain);
     }
 }
 
@@ -497,8 +512,12 @@ fn show_decisions_and_events(page: &mut Page, explanation: &Explanation) {
             (&one.verdict, &one.by, &one.rule, &one.outcome)
                 == (&other.verdict, &other.by, &other.rule, &other.outcome)
         };
+        let mut last_rule = None;
         for repeats in explanation.past.chunk_by(is_repeat) {
             let past = &repeats[0];
+            // Both steps of a mark have the same evidence.
+            let is_new = last_rule.replace(&past.rule) != Some(&past.rule);
+            let summary = is_new.then(|| format!(": {}", past.summary));
             let outcome = past.outcome.as_ref().map(|outcome| match repeats.len() {
                 1 => format!(" [{outcome}]"),
                 times => format!(" [{outcome}; {times} times]"),
@@ -506,11 +525,11 @@ fn show_decisions_and_events(page: &mut Page, explanation: &Explanation) {
             page.row(
                 &format!("{} ago", age(past.ago_ms)),
                 &format!(
-                    "{} by {}, rule {}: {}{}",
+                    "{} by {}, rule {}{}{}",
                     past.verdict,
                     past.by,
                     past.rule,
-                    past.summary,
+                    summary.unwrap_or_default(),
                     outcome.unwrap_or_default()
                 ),
                 Tone::Plain,
@@ -524,117 +543,26 @@ fn show_decisions_and_events(page: &mut Page, explanation: &Explanation) {
         );
     } else if !explanation.events.is_empty() {
         page.heading("Events");
-        for event in &explanation.events {
+        for event in explanation
+            .events
+            .iter()
+            .filter(|event| !event.is_routine())
+        {
             let ago = event
                 .ago_s
                 .map(|seconds| u64::try_from(seconds).unwrap_or_default());
             let ago = ago.map(|seconds| format!("{} ago", age(seconds * 1_000)));
-            let text = format!("{}: {}", event.reason, event.note);
+            let has_evidence = Verdict::is_reason(&event.reason)
+                || EVENTS_WITH_EVIDENCE.contains(&event.reason.as_str());
+            let text = if has_evidence && !explanation.past.is_empty() {
+                event.reason.clone()
+            } else {
+                format!("{}: {}", event.reason, event.note)
+            };
             page.row(&ago.unwrap_or_default(), &text, Tone::Plain);
         }
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use serde_json::{Value, json};
-
-    use super::*;
-
-    fn page_text(standing: &Value) -> String {
-        let report = serde_json::from_value(json!({"standing": standing})).unwrap();
-        let page = page_of(report).plain();
-        page.split_whitespace().collect::<Vec<_>>().join(" ")
-    }
-
-    #[test]
-    fn the_proof_check_is_shown_only_where_it_is_needed() {
-        let is_shown = |state| {
-            let report = json!({"standing": {}, "proof": {"state": state, "summary": "in words"}});
-            let page = page_of(serde_json::from_value(report).unwrap()).plain();
-            page.contains("in words")
-        };
-        assert_eq!(["failing", "not-needed"].map(is_shown), [true, false]);
-    }
-
-    #[test]
-    fn a_failed_mark_is_quoted_and_its_repeats_are_counted() {
-        let failed = json!({"verdict": "Unreachable", "outcome": "failed, or in doubt"});
-        let text = page(&Explanation {
-            mark_error: Some("denied by x".to_owned()),
-            past: vec![serde_json::from_value(failed).unwrap(); 16],
-            ..Explanation::default()
-        });
-        let text = Vec::from_iter(text.plain().split_whitespace()).join(" ");
-        assert!(text.contains("Mark failed denied by x"), "{text}");
-        assert_eq!(text.matches("in doubt").count(), 1, "{text}");
-        assert!(text.contains("16 times"), "{text}");
-    }
-
-    #[test]
-    fn hosts_are_required_only_until_they_have_confirmed_the_failure() {
-        for (health, rounds, expected) in [
-            ("suspect", 0, "2 hosts (3 required) in 0"),
-            ("suspect", 1, "2 hosts in 1"),
-            ("down", 0, "2 hosts in 0"),
-        ] {
-            let report = json!({
-                "standing": {"account": {"health": health}, "suspected": true},
-                "found": {"witnesses": 2, "need": 3, "rounds": rounds},
-            });
-            let text = page_of(serde_json::from_value(report).unwrap()).plain();
-            assert!(text.contains(expected), "{text}");
-        }
-    }
-
-    #[test]
-    fn a_held_node_is_left_to_kubernetes_only_if_that_detects_failures() {
-        for (regime, expected) in [
-            (json!({"grace_s": 180.0}), "whose grace period is 3 min"),
-            (json!({"regime": "external"}), "own detection is off"),
-            (json!({}), "may be slow or off"),
-        ] {
-            let report = json!({"standing": {"verdict": "Alive"}});
-            let mut explanation = Explanation {
-                report: serde_json::from_value(report).unwrap(),
-                api: Some(NodeInfo::default()),
-                ..Explanation::default()
-            };
-            let pod = crate::aggregators::AggregatorPod {
-                status: serde_json::from_value(json!({"regime": regime})).unwrap(),
-                ..Default::default()
-            };
-            explanation.discovery.aggregators.push(pod);
-            assert!(!page(&explanation).plain().contains("Fallback"));
-            explanation.api.as_mut().unwrap().hold = Some("on hold".to_owned());
-            let text = Vec::from_iter(page(&explanation).plain().split_whitespace()).join(" ");
-            assert!(text.contains(expected), "{text}");
-        }
-    }
-
-    #[test]
-    fn a_delayed_node_mark_is_shown() {
-        let account = json!({
-            "health": "down", "for_ms": 37_000, "summary": "only its replicas are marked", "awaits_ms": 3_000,
-        });
-        let text = page_text(&json!({"verdict": "Unreachable", "account": account}));
-        assert!(
-            text.contains("State down for 37 s: only its replicas are marked (3.0 s left)"),
-            "{text}"
-        );
-    }
-
-    #[test]
-    fn a_node_with_an_open_case_is_suspect_and_shows_its_request() {
-        let mut standing = json!({"verdict": "Alive", "suspected": true});
-        let old = page_text(&standing);
-        assert!(old.contains("Verdict Suspect"), "{old}");
-        assert!(!old.contains("Alive") && !old.contains("request"), "{old}");
-        standing["heartbeat_request"] = json!({
-            "asked_ms_ago": 3_000, "answered_in_ms": 50, "summary": "the kubelet answered",
-        });
-        let new = page_text(&standing);
-        let request = "heartbeat request: sent 3.0 s ago; the kubelet answered in 50 ms";
-        assert!(new.contains(request), "{new}");
-    }
-}
+mod tests;

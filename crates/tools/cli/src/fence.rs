@@ -39,8 +39,7 @@ enum Request {
 }
 
 fn node_argument() -> Arg {
-    Arg::new("node")
-        .value_name("NODE")
+    crate::text::node_argument()
         .required(true)
         .help("Name of the Node")
 }
@@ -136,7 +135,7 @@ pub(super) async fn run(
         tokio::time::sleep(POLL_INTERVAL).await;
         (_, status) = read(cluster, &api, &node).await?;
     }
-    super::print(output, &cluster.namespace, &status, || page(&node, &status));
+    super::print(output, &status, || page(&node, &status));
     Ok(crate::exit_code(request.is_done(status.phase)))
 }
 
@@ -144,7 +143,7 @@ pub(super) async fn run(
 fn ensure_confirmable(node: &str, status: &NodeFenceStatus) -> anyhow::Result<()> {
     let is_open = !has_ended(status.phase) && status.reason != "NodeAlive";
     let hint = match &*status.reason {
-        "Unfenced" => format!(". To open one, run: kubectl delete nodefence {node}"),
+        "Unfenced" => format!(". To open one, run `kubectl delete nodefence {node}`"),
         _ => String::new(),
     };
     ensure!(

@@ -20,9 +20,6 @@ use crate::text::Page;
 pub(crate) use fence::Fence;
 pub(crate) use node::NodeFencing;
 
-/// Fences that `status` lists; `-o json` has them all.
-const LISTED_MAX: usize = 20;
-
 /// The result of a list request.
 pub(crate) type Listed<K> = Result<Vec<K>, Unreadable>;
 
@@ -90,20 +87,20 @@ pub(crate) fn open(objects: &[NodeFence], now: Timestamp) -> Vec<Fence> {
 }
 
 /// Adds the table of open fences to the output of `status`.
-pub(crate) fn table(page: &mut Page, fences: &[Fence]) {
+pub(crate) fn table(page: &mut Page, fences: &[Fence], most: usize) {
     if fences.is_empty() {
         return;
     }
     page.heading("Fences");
     let mut rows = vec![["NODE", "FOR", "PHASE"].map(str::to_owned)];
-    rows.extend(fences.iter().take(LISTED_MAX).map(|fence| {
+    rows.extend(fences.iter().take(most).map(|fence| {
         let stalled = if fence.stalled { ", stalled" } else { "" };
         let phase = format!("{:?} ({}){stalled}", fence.phase, fence.reason);
         [fence.node.clone(), fence.age(), phase]
     }));
     page.table(&rows);
-    if fences.len() > LISTED_MAX {
-        let more = fences.len() - LISTED_MAX;
+    if fences.len() > most {
+        let more = fences.len() - most;
         page.paragraph(&format!("… and {more} more; use -o json to list them all."));
     }
 }

@@ -1,6 +1,7 @@
 //! `swimlet history`: the recorded incidents, what each turned out to be, and what to do.
 
 pub(super) mod advice;
+mod timeline;
 
 use std::process::ExitCode;
 
@@ -10,7 +11,9 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Api;
 use serde::Serialize;
 use swimlet_api::v1;
-use swimlet_api::v1::history::{CONFIG_MAP, History, Incident, Outcome, Totals};
+use swimlet_api::v1::history::{
+    CONFIG_MAP, History, Incident, Outcome, Period, PeriodKind, Totals, describe_plan,
+};
 use swimlet_process::{SettingsFor, setting_arguments};
 
 use crate::aggregators::Discovery;
@@ -19,7 +22,7 @@ use crate::config::Output;
 use crate::text::{Page, Tone, age, count, parse_duration, sanitize};
 use advice::{Advice, totals_since};
 
-const COLUMNS: [&str; 7] = [
+const COLUMNS: [&str; 8] = [
     "BEGAN (UTC)",
     "NODE",
     "SWIMLET",
@@ -27,6 +30,7 @@ const COLUMNS: [&str; 7] = [
     "AWAY",
     "OUTCOME",
     "CAUSE",
+    "COST",
 ];
 /// A mark this early was the first evidence of its outage, which began at an unknown time before it.
 const UNTIMED_MS: u64 = 100;
@@ -42,6 +46,7 @@ pub(super) struct Filter {
 #[derive(Serialize)]
 pub(super) struct Overview {
     incidents: Vec<Incident>,
+    periods: Vec<Period>,
     /// Includes the incidents that are no longer listed, except with a node's name.
     totals: Totals,
     until_ms: u64,
@@ -53,13 +58,13 @@ pub(super) struct Overview {
 /// The subcommand with its flags.
 #[must_use]
 pub fn command() -> Command {
-    let node = Arg::new("node").value_name("NODE");
+    let node = crate::text::node_argument();
     let since = Arg::new("since").long("since").value_name("DURATION");
     let since = since.value_parser(parse_duration);
     Command::new("history")
-        .about("List past incidents with their outcomes, and advise on the mode and the profile")
+        .about("List past incidents with their outcomes and costs, and advise on the mode and the profile")
         .after_help("Exits with 0 if the record could be read, otherwise with 1.")
-        .arg(node.help("Show only this Node"))
+        .arg(node.help("Show this Node's timeline, with pauses, holds and times without a leader"))
         .arg(since.help("Show only what began within this time, such as 90m or 7d"))
         .args(setting_arguments(SettingsFor::Client))
 }
@@ -81,7 +86,10 @@ pub(super) async fn run(
 ) -> anyhow::Result<ExitCode> {
     let overview = Overview::gather(cluster, &Discovery::run(cluster).await, filter).await;
     let overview = overview.map_err(|why| anyhow::anyhow!(sanitize(&why)))?;
-    super::print(output, &cluster.namespace, &overview, || overview.page());
+    super::print(output, &overview, || match filter.node {
+        Some(_) => overview.timeline(),
+        None => overview.page(),
+    });
     Ok(ExitCode::SUCCESS)
 }
 
@@ -98,7 +106,20 @@ pub(super) async fn read(
     let maps = Api::<ConfigMap>::namespaced(cluster.client.clone(), &cluster.namespace);
     let map = cluster.call(maps.get(CONFIG_MAP)).await;
     let data = map.map_err(|fault| unread(fault.to_string()))?.data;
-    let record = History::parse(&data.unwrap_or_default()).map_err(unread)?;
+    let mut record = History::parse(&data.unwrap_or_default()).map_err(unread)?;
+    // Only the next leader can record the current gap.
+    let expired = discovery.lease.as_ref().filter(|lease| !lease.is_held());
+    record.periods.extend(expired.and_then(|lease| {
+        let renewed_s = cluster
+            .now()
+            .as_second()
+            .checked_sub(lease.renewed_s_ago?)?;
+        Some(Period {
+            kind: PeriodKind::Gap,
+            from_ms: u64::try_from(renewed_s).ok()?.saturating_mul(1_000),
+            ..Period::default()
+        })
+    }));
     Ok((record, Some(format!("{why}, so this is the stored copy"))))
 }
 
@@ -136,12 +157,15 @@ impl Overview {
         let mut incidents = std::mem::take(&mut record.incidents);
         incidents.retain(|incident| incident.began_ms >= from_ms);
         let daily_totals = totals_since(&record, from_ms);
+        let mut periods = std::mem::take(&mut record.periods);
+        periods.retain(|period| period.until_ms.is_none_or(|until_ms| until_ms >= from_ms));
         if [
+            daily_totals.planned,
             daily_totals.failures,
             daily_totals.brief,
             daily_totals.live,
             daily_totals.unknown,
-        ] != [0; 4]
+        ] != [0; 5]
         {
             let daily_totals = outcomes(&daily_totals);
             warnings.push(format!(
@@ -151,12 +175,14 @@ impl Overview {
         let mut totals = daily_totals;
         if let Some(node) = &filter.node {
             incidents.retain(|incident| incident.node == *node);
+            periods.retain(|period| period.node.is_empty() || period.node == *node);
             totals = Totals::default();
             (totals.from_ms, totals.covered_ms) = (daily_totals.from_ms, daily_totals.covered_ms);
         }
         incidents.iter().for_each(|incident| totals.count(incident));
         Self {
             incidents,
+            periods,
             totals,
             until_ms: record.until_ms,
             advice,
@@ -164,9 +190,16 @@ impl Overview {
         }
     }
 
-    /// The cells of each incident, oldest first.
-    pub(super) fn rows(&self) -> Vec<[String; 7]> {
-        self.incidents.iter().map(row).collect()
+    /// The cells of each incident, pause and time without a leader, oldest first.
+    pub(super) fn rows(&self) -> Vec<[String; 8]> {
+        let incidents = self.incidents.iter().map(|it| (it.began_ms, row(it)));
+        let periods = self
+            .periods
+            .iter()
+            .filter_map(|it| Some((it.from_ms, period_row(it)?)));
+        let mut rows = Vec::from_iter(incidents.chain(periods));
+        rows.sort_by_key(|(began_ms, _)| *began_ms);
+        rows.into_iter().map(|(_, row)| row).collect()
     }
 
     /// The labelled lines below the incidents.
@@ -178,8 +211,8 @@ impl Overview {
             covered => format!("{} between {from} and {until} UTC", age(covered)),
         };
         let mut lines = vec![("Covered", covered), ("Incidents", outcomes(totals))];
-        if totals.detected > 0 {
-            let (seconds, failures) = (totals.gained_ms / 1_000, count(totals.detected, "failure"));
+        if totals.gained_ms >= 1_000 {
+            let seconds = totals.gained_ms / 1_000;
             let basis = match totals.estimated_ms / 1_000 {
                 0 => "measured".to_owned(),
                 estimated => {
@@ -188,7 +221,7 @@ impl Overview {
             };
             lines.push((
                 "Gained",
-                format!("{seconds} s for replicas over Kubernetes, on {failures} ({basis})"),
+                format!("{seconds} s over Kubernetes, until the first pod left in each failure ({basis})"),
             ));
         }
         lines.extend(self.warnings.iter().map(|text| ("Note", text.clone())));
@@ -196,10 +229,21 @@ impl Overview {
         lines
     }
 
-    fn page(&self) -> Page {
+    pub(super) fn page(&self) -> Page {
+        self.with_summary(COLUMNS, self.rows())
+    }
+
+    fn timeline(&self) -> Page {
+        self.with_summary(
+            timeline::COLUMNS,
+            timeline::rows(&self.incidents, &self.periods),
+        )
+    }
+
+    fn with_summary<const N: usize>(&self, columns: [&str; N], rows: Vec<[String; N]>) -> Page {
         let mut page = Page::default();
-        if !self.incidents.is_empty() {
-            page.wide_table(&[vec![COLUMNS.map(str::to_owned)], self.rows()].concat());
+        if !rows.is_empty() {
+            page.wide_table(&[vec![columns.map(str::to_owned)], rows].concat());
         }
         page.heading("Summary");
         for (label, text) in self.summary() {
@@ -227,7 +271,7 @@ fn first_step(incident: &Incident) -> (&'static str, Option<u64>) {
     }
 }
 
-fn row(incident: &Incident) -> [String; 7] {
+fn row(incident: &Incident) -> [String; 8] {
     let would = if incident.enforced { "" } else { "would: " };
     let marks = [incident.marked_ms, incident.kubernetes_ms];
     let is_untimed = marks.iter().flatten().any(|ms| *ms < UNTIMED_MS);
@@ -247,13 +291,6 @@ fn row(incident: &Incident) -> [String; 7] {
         _ if incident.verdict.is_empty() => "-".to_owned(),
         _ => format!("suppressed ({})", incident.rule),
     };
-    let outcome = match incident.outcome {
-        Outcome::Live => "live node",
-        Outcome::Failure => "failure",
-        Outcome::Brief => "brief outage",
-        _ if incident.open => "still open",
-        _ => "not known",
-    };
     let away = incident.away_ms.map(|ms| format!("{over}{}", age(ms)));
     let no_end = if incident.open { "ongoing" } else { "?" };
     [
@@ -262,19 +299,67 @@ fn row(incident: &Incident) -> [String; 7] {
         swimlet,
         incident.kubernetes_ms.map_or("-".to_owned(), mark),
         away.unwrap_or_else(|| no_end.to_owned()),
-        outcome.to_owned(),
+        outcome(incident),
         incident.describe_cause().to_owned(),
+        incident
+            .cost
+            .as_ref()
+            .map_or("-".to_owned(), |cost| cost.describe()),
     ]
+}
+
+fn outcome(incident: &Incident) -> String {
+    let outcome = match incident.outcome {
+        Outcome::Live => "live node",
+        _ if !incident.plan.is_empty() => {
+            return format!("planned ({})", describe_plan(&incident.plan));
+        }
+        _ if incident.planned => "planned",
+        Outcome::Failure => "failure",
+        Outcome::Brief => "brief outage",
+        Outcome::Unknown if incident.open => "still open",
+        Outcome::Unknown => "not known",
+    };
+    outcome.to_owned()
+}
+
+/// Holds are left to their node's timeline.
+fn period_row(period: &Period) -> Option<[String; 8]> {
+    let what = match period.kind {
+        PeriodKind::Pause => "paused",
+        PeriodKind::Gap => "no leader",
+        PeriodKind::Hold | PeriodKind::Unknown => return None,
+    };
+    let lasted = period
+        .until_ms
+        .map(|until_ms| format!("for {}", age(until_ms.saturating_sub(period.from_ms))));
+    let what = format!("{what} {}", lasted.as_deref().unwrap_or("since then"));
+    let reason = Some(period.reason.as_str()).filter(|it| !it.is_empty());
+    Some(
+        [
+            &date(period.from_ms),
+            "(all)",
+            &what,
+            "-",
+            "-",
+            "-",
+            reason.unwrap_or("-"),
+            "-",
+        ]
+        .map(str::to_owned),
+    )
 }
 
 /// Counts the incidents by outcome, in words.
 pub(super) fn outcomes(totals: &Totals) -> String {
+    let planned = (totals.planned > 0).then(|| format!(", {} planned", totals.planned));
     format!(
-        "{}, {}, {}, {} not known",
+        "{}, {}, {}, {} not known{}",
         count(totals.failures, "failure"),
         count(totals.brief, "brief outage"),
         count(totals.live, "live node"),
-        totals.unknown
+        totals.unknown,
+        planned.unwrap_or_default()
     )
 }
 

@@ -41,7 +41,7 @@ const ASSUMPTIONS: &str = "assumptions";
 /// The subcommand `impact` with its flags.
 #[must_use]
 pub fn command() -> Command {
-    let node = Arg::new("node").value_name("NODE");
+    let node = crate::text::node_argument();
     let zone = Arg::new("zone").long("zone").value_name("ZONE");
     Command::new("impact")
         .about("Show what stays down if a node or zone fails, for how long, and what to change")
@@ -82,9 +82,7 @@ enum Scope {
 
 pub(crate) async fn run(cluster: &Cluster, options: &Options, output: Output) -> Result<ExitCode> {
     let report = options.report(cluster).await?;
-    crate::print(output, &cluster.namespace, &report, || {
-        page::of(&report, &options.scope)
-    });
+    crate::print(output, &report, || page::of(&report, &options.scope));
     Ok(crate::exit_code(report.not_checked.is_empty()))
 }
 

@@ -7,6 +7,7 @@
 
 mod aggregators;
 mod backstop;
+mod caller;
 mod cluster;
 mod config;
 mod connections;
@@ -47,13 +48,13 @@ pub use drill::{commands as drill_commands, pod::run as run_drill_pod};
 pub use history::command as history_command;
 pub use impact::command as impact_command;
 pub use network::command as network_command;
-use swimlet_process::{SettingsFor, print_text, setting_arguments};
+use swimlet_process::{SettingsFor, print_text, setting_arguments, switch_flag};
 use text::{Page, sanitize};
 
 /// A client command with its own arguments.
 enum Request {
-    Status,
-    Explain(String),
+    Status(Detail),
+    Explain(String, Detail),
     Pause(pause::Options),
     Doctor,
     History(history::Filter),
@@ -65,6 +66,31 @@ enum Request {
     Drill(drill::Options),
 }
 
+/// How much the text of `status` and `explain` shows. Their JSON always has everything.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Detail {
+    /// What is wrong, on one screen.
+    Brief,
+    Verbose,
+}
+
+impl Detail {
+    fn flag() -> Arg {
+        switch_flag(
+            "verbose",
+            "Show everything, instead of one screen with what is wrong",
+        )
+    }
+
+    fn parse(flags: &ArgMatches) -> Self {
+        if flags.get_flag("verbose") {
+            Self::Verbose
+        } else {
+            Self::Brief
+        }
+    }
+}
+
 /// A parsed client command.
 pub struct Invocation(Request);
 
@@ -73,8 +99,11 @@ impl Invocation {
     #[must_use]
     pub fn parse(name: &str, flags: &ArgMatches) -> Option<Self> {
         Some(Self(match name {
-            "status" => Request::Status,
-            "explain" => Request::Explain(flags.get_one::<String>("node")?.clone()),
+            "status" => Request::Status(Detail::parse(flags)),
+            "explain" => Request::Explain(
+                flags.get_one::<String>("node")?.clone(),
+                Detail::parse(flags),
+            ),
             "pause" | "resume" => Request::Pause(pause::Options::parse(name, flags)),
             "doctor" => Request::Doctor,
             "history" => Request::History(history::Filter::parse(flags)),
@@ -95,7 +124,8 @@ pub fn commands() -> [Command; 9] {
     let [pause, resume] = pause::commands();
     [
         Command::new("status")
-            .about("Show members, zones, leader, mode, circuit breakers and verdicts")
+            .about("Show what is wrong: failed nodes and their cost, holds, pauses and circuit breakers")
+            .arg(Detail::flag())
             .after_help("Exits with 0 if an aggregator responded, otherwise with 1.")
             .args(setting_arguments(SettingsFor::Client)),
         Command::new("explain")
@@ -104,12 +134,8 @@ pub fn commands() -> [Command; 9] {
                  change it",
             )
             .after_help("Exits with 0 if an aggregator knows the node, otherwise with 1.")
-            .arg(
-                Arg::new("node")
-                    .value_name("NODE")
-                    .required(true)
-                    .help("Name of the Node"),
-            )
+            .arg(text::node_argument().required(true).help("Name of the Node"))
+            .arg(Detail::flag())
             .args(setting_arguments(SettingsFor::Client)),
         pause,
         resume,
@@ -132,6 +158,12 @@ pub async fn run(
     Invocation(request): Invocation,
     config: ClientConfig,
 ) -> anyhow::Result<ExitCode> {
+    caller::remember(&config);
+    let result = dispatch(request, config).await;
+    result.map_err(|error| anyhow::anyhow!(caller::in_text(&format!("{error:#}"), " ")))
+}
+
+async fn dispatch(request: Request, config: ClientConfig) -> anyhow::Result<ExitCode> {
     if let Request::Doctor = request {
         return Ok(doctor::run(&config).await);
     }
@@ -139,7 +171,10 @@ pub async fn run(
     let connected = Cluster::connect(&config).await;
     let cluster = connected.map_err(|error| anyhow::anyhow!(sanitize(&error.to_string())))?;
     match request {
-        Request::Explain(node) => explain::run(&cluster, &node, config.output).await,
+        Request::Status(detail) => Ok(status::run(&cluster, detail, config.output).await),
+        Request::Explain(node, detail) => {
+            explain::run(&cluster, &node, detail, config.output).await
+        }
         Request::Pause(options) => pause::run(&cluster, options, config.output).await,
         Request::History(filter) => history::run(&cluster, &filter, config.output).await,
         Request::Impact(options) => impact::run(&cluster, &options, config.output).await,
@@ -151,7 +186,7 @@ pub async fn run(
         Request::MarkPods(options) => mark_pods::run(&cluster, options, config.output).await,
         Request::Fence(options) => fence::run(&cluster, options, config.output).await,
         Request::Drill(options) => drill::run(&cluster, options, config.output).await,
-        _ => Ok(status::run(&cluster, config.output).await),
+        Request::Doctor => Ok(doctor::run(&config).await),
     }
 }
 
@@ -180,10 +215,10 @@ const fn exit_code(is_success: bool) -> ExitCode {
     }
 }
 
-/// Prints `document` as JSON, or `page` as text, about the installation in `namespace`.
-fn print(output: Output, namespace: &str, document: &impl Serialize, page: impl FnOnce() -> Page) {
+/// Prints `document` as JSON, or `page` as text.
+fn print(output: Output, document: &impl Serialize, page: impl FnOnce() -> Page) {
     match output {
-        Output::Text => page().in_namespace(namespace).print(),
+        Output::Text => page().print(),
         // These types have only strings, numbers and string keys, so serializing cannot fail.
         Output::Json => print_text(&format!(
             "{}\n",

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::anyhow;
-use clap::{Arg, ArgAction, ArgMatches, Command};
+use clap::{ArgAction, ArgMatches, Command};
 use futures::{StreamExt, stream};
 use serde::Serialize;
 use swimlet_cluster::{Fault, NODES_AT_ONCE, SPARED_FOR, UnknownNode, unknown_nodes};
@@ -77,8 +77,7 @@ pub(super) fn command() -> Command {
              Exits with 1 if a Node was skipped or a request failed, otherwise with 0."
         ))
         .arg(
-            Arg::new("node")
-                .value_name("NODE")
+            crate::text::node_argument()
                 .action(ArgAction::Append)
                 .help("Handle only these Nodes"),
         )
@@ -151,7 +150,7 @@ pub(super) async fn run(
         dry_run: options.dry_run,
         nodes,
     };
-    super::print(output, &cluster.namespace, &report, || page(&report));
+    super::print(output, &report, || page(&report));
     let done = report.nodes.iter().all(|node| node.result == Outcome::Done);
     Ok(crate::exit_code(done))
 }

@@ -46,7 +46,7 @@ pub(super) async fn run(cluster: &Cluster, output: Output) -> ExitCode {
         overview,
         discovery,
     };
-    super::print(output, &cluster.namespace, &report, || page(&report));
+    super::print(output, &report, || page(&report));
     crate::exit_code(!report.overview.measured_by.is_empty())
 }
 

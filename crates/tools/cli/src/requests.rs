@@ -23,9 +23,11 @@ pub(super) fn sends_requests_through_nodes(status: &v1::Status) -> bool {
     status.settings["node-requests"]["value"] == "true"
 }
 
-/// Whether the node is shown as Suspect: its verdict is Alive, but it has an open case.
+/// Whether the node is shown as Suspect: its verdict is Alive, but a failure is being verified.
 pub(super) fn is_suspect(node: &v1::Standing) -> bool {
-    node.suspected && node.verdict == "Alive"
+    let account = node.account.as_ref();
+    (node.suspected && node.verdict == "Alive")
+        || account.is_some_and(|it| it.health == v1::account::Health::Suspect)
 }
 
 /// Describes one node's latest request and its answer.
@@ -33,7 +35,10 @@ pub(super) fn of_node(request: &v1::HeartbeatRequest) -> String {
     let sent = request
         .asked_ms_ago
         .map(|ms| format!("sent {} ago; ", age(ms)));
-    let took = request.answered_in_ms.map(|ms| format!(" in {ms} ms"));
+    let took = request.answered_in_ms.map(|ms| match ms {
+        0..1_000 => format!(" in {ms} ms"),
+        _ => format!(" after {}", age(ms)),
+    });
     let (sent, took) = (sent.unwrap_or_default(), took.unwrap_or_default());
     format!("{sent}{}{took}", request.summary)
 }

@@ -1,5 +1,6 @@
 //! `swimlet status`: an overview of the cluster.
 
+mod nodes;
 mod state;
 
 use std::collections::BTreeSet;
@@ -13,20 +14,19 @@ use self::state::state;
 use super::aggregators::{self, AggregatorPod, Discovery};
 use super::backstop;
 use super::cluster::Cluster;
-use super::down::{Down, describe, is_down, is_unchecked};
+use super::down::{Down, is_not_ready, is_unchecked};
 use super::fencing::{self, Fence};
 use super::overload::Overload;
 use super::requests::{self, is_suspect};
 use super::text::{Page, Tone, age, as_u64, count};
+use crate::Detail;
+use crate::caller::literal;
 use crate::config::Output;
 use swimlet_api::v1;
-use swimlet_api::v1::account::Account;
+use swimlet_cluster::pause_parts;
 
 /// The maximum number of zones listed.
 const ZONES_MAX: usize = 24;
-
-/// The maximum number of nodes listed; `-o json` has them all.
-const NODES_MAX: usize = 20;
 
 /// The meaning of `covered-by-none`.
 pub(super) const AGENTS_SHUT_DOWN: &str =
@@ -34,10 +34,10 @@ pub(super) const AGENTS_SHUT_DOWN: &str =
 
 /// The command's data, and its JSON output.
 #[derive(Debug, Serialize)]
-struct Overview {
+pub(super) struct Overview {
     #[serde(flatten)]
     discovery: Discovery,
-    /// Every Node that is down, suspected or not Alive, the latest change first.
+    /// Every Node that is down, suspected, not Ready or not Alive, the latest change first.
     nodes: Vec<v1::Standing>,
     /// The fences that have not ended, stalled ones first.
     fences: Vec<Fence>,
@@ -58,6 +58,15 @@ struct Overview {
 }
 
 impl Overview {
+    /// Says why no aggregator's view is included, if none is.
+    pub(super) fn why_incomplete(&self) -> Option<&'static str> {
+        let discovery = &self.discovery;
+        discovery
+            .best_status()
+            .is_none()
+            .then(|| discovery.why_no_status())
+    }
+
     fn new(
         mut discovery: Discovery,
         mut nodes: Vec<v1::Standing>,
@@ -72,7 +81,9 @@ impl Overview {
         }
         let is_listed =
             |node: &v1::Standing| down.as_ref().is_some_and(|all| all.contains(&node.name));
-        nodes.retain(|node| node.verdict != "Alive" || node.suspected || is_listed(node));
+        nodes.retain(|node| {
+            node.verdict != "Alive" || is_suspect(node) || is_not_ready(node) || is_listed(node)
+        });
         nodes.sort_by_key(|node| node.since_ms);
         let unchecked = nodes
             .iter()
@@ -93,7 +104,16 @@ impl Overview {
 }
 
 /// Queries the cluster and prints the result.
-pub(super) async fn run(cluster: &Cluster, output: Output) -> ExitCode {
+pub(super) async fn run(cluster: &Cluster, detail: Detail, output: Output) -> ExitCode {
+    let overview = gather(cluster).await;
+    super::print(output, &overview, || match detail {
+        Detail::Brief => brief_page(&overview),
+        Detail::Verbose => page(&overview),
+    });
+    crate::exit_code(overview.discovery.best_status().is_some())
+}
+
+pub(super) async fn gather(cluster: &Cluster) -> Overview {
     let (mut discovery, fences) = tokio::join!(Discovery::run(cluster), fencing::list(cluster));
     let fences = fencing::open(
         &fencing::or_record_error(fences, &mut discovery),
@@ -115,13 +135,11 @@ pub(super) async fn run(cluster: &Cluster, output: Output) -> ExitCode {
             Err(why) => failed("the nodes that are down", why),
         }
     }
-    let overview = Overview {
+    Overview {
         expired_certificates: expired_certificates(&discovery, cluster.now()),
         overload: Overload::of_leader(cluster, &discovery).await,
         ..Overview::new(discovery, nodes, fences, down)
-    };
-    super::print(output, &cluster.namespace, &overview, || page(&overview));
-    crate::exit_code(overview.discovery.best_status().is_some())
+    }
 }
 
 fn expired_certificates(discovery: &Discovery, now: Timestamp) -> Vec<String> {
@@ -143,31 +161,60 @@ pub(super) fn page_of(status: v1::Status, verdicts: v1::Verdicts) -> Page {
     page(&Overview::new(discovery, verdicts.nodes, Vec::new(), None))
 }
 
-fn page(overview: &Overview) -> Page {
+/// Lists as many nodes as fit a screen.
+fn brief_page(overview: &Overview) -> Page {
     let discovery = &overview.discovery;
-    let mut page = Page::default();
-    let best = discovery.best_status();
-    match best {
-        Some(status) => page.heading(&format!(
+    let with_nodes = |most| {
+        let mut page = what_is_wrong(overview, most);
+        fencing::table(&mut page, &overview.fences, most);
+        if discovery.aggregators.iter().any(|pod| pod.status.is_none()) {
+            show_aggregators(&mut page, &discovery.aggregators);
+        }
+        show_errors(&mut page, discovery);
+        page
+    };
+    let mut pages = (2..=nodes::LISTED_MAX).rev().map(with_nodes);
+    pages
+        .find(Page::fits_screen)
+        .unwrap_or_else(|| with_nodes(1))
+}
+
+/// The text with `--verbose`.
+pub(super) fn page(overview: &Overview) -> Page {
+    let discovery = &overview.discovery;
+    let mut page = what_is_wrong(overview, nodes::LISTED_MAX);
+    fencing::table(&mut page, &overview.fences, nodes::LISTED_MAX);
+    if let Some(status) = discovery.best_status() {
+        page.heading(&format!(
             "swimlet {} in cluster {}, as seen by aggregator {}",
             status.version, status.cluster, status.name
-        )),
-        None => page.heading(&format!("swimlet: {}", discovery.why_no_status())),
-    }
-    let (state, tone) = state(overview);
-    page.row("State", &state, tone);
-    if let Some(overload) = &overview.overload {
-        page.row("CPU", &overload.to_string(), Tone::Bad);
-    }
-    show_leader(&mut page, discovery);
-    if let Some(status) = best {
+        ));
         show_marking(&mut page, status);
         show_nodes_and_zones(&mut page, status);
     }
-    show_unhealthy_nodes(&mut page, overview);
-    fencing::table(&mut page, &overview.fences);
     show_aggregators(&mut page, &discovery.aggregators);
     show_errors(&mut page, discovery);
+    page
+}
+
+/// The state, what restricts swimlet, and up to `most` nodes.
+fn what_is_wrong(overview: &Overview, most: usize) -> Page {
+    let (discovery, mut page) = (&overview.discovery, Page::default());
+    let (state, tone) = state(overview);
+    page.row("State", &state, tone);
+    nodes::show_lost_services(&mut page, &overview.nodes);
+    if let Some(overload) = &overview.overload {
+        page.row("CPU", &overload.to_string(), Tone::Bad);
+    }
+    match discovery.best_status() {
+        Some(status) => show_restrictions(&mut page, status),
+        None => page.row("Because", discovery.why_no_status(), Tone::Plain),
+    }
+    show_leader(&mut page, discovery);
+    if let Some(status) = discovery.best_status() {
+        show_mode(&mut page, status);
+    }
+    nodes::show(&mut page, &overview.nodes, most);
     page
 }
 
@@ -241,17 +288,75 @@ pub(super) fn describe_lease(discovery: &Discovery) -> String {
     }
 }
 
-fn show_marking(page: &mut Page, status: &v1::Status) {
+fn show_mode(page: &mut Page, status: &v1::Status) {
     let mode = match status.mode.as_str() {
         "observe" => "observe: changes no Node or Pod, only reports what it would do",
         "enforce" => "enforce: marks nodes Ready=Unknown and their pods NotReady",
         other => other,
     };
-    page.row(
-        "Mode",
-        &format!("{mode}; profile {}", status.profile),
-        Tone::Plain,
-    );
+    let differs = status
+        .policies
+        .iter()
+        .any(|it| it.nodes > 0 && it.mode != status.mode);
+    let policies = if differs {
+        ", except where a policy says otherwise"
+    } else {
+        ""
+    };
+    page.row("Mode", &format!("{mode}{policies}"), Tone::Plain);
+}
+
+fn show_restrictions(page: &mut Page, status: &v1::Status) {
+    if let Some(value) = &status.paused {
+        let (until, reason) = pause_parts(value);
+        let until = until.map_or("you run `swimlet resume`".to_owned(), |until| {
+            until.to_string()
+        });
+        page.row(
+            "Paused",
+            &format!("all writes, until {until}; reason: {}", literal(reason)),
+            Tone::Warning,
+        );
+    }
+    if let Some((first, hold)) = status.holds.first.first_key_value() {
+        let names =
+            Vec::from_iter(status.holds.first.keys().take(3).map(String::as_str)).join(", ");
+        let text = match status.holds.nodes {
+            0 | 1 => format!(
+                "{first} is {}; end it with `swimlet resume --node {first}`",
+                literal(hold)
+            ),
+            2 | 3 => names,
+            all => format!("{} nodes, such as {names}", as_u64(all)),
+        };
+        page.row("On hold", &text, Tone::Warning);
+    }
+    let breakers = restricting_breakers(status);
+    if !breakers.is_empty() {
+        let text = format!("{}: marking is restricted", breakers.join(", "));
+        page.row("Breakers", &text, Tone::Bad);
+    }
+    if let Some(nodes) = status.shared_cause {
+        page.row("Shared cause", &requests::shared_cause(nodes), Tone::Bad);
+    }
+    if most_agents_shut_down(status) {
+        page.row("Warning", AGENTS_SHUT_DOWN, Tone::Bad);
+    }
+    if status.regime.unsafe_flaps.is_some() {
+        let text = "healthy nodes flap or will flap; run `swimlet doctor` for the fix";
+        page.row("Warning", text, Tone::Bad);
+    }
+    if status.heartbeat_requests.failing {
+        page.row(
+            "Warning",
+            "heartbeat requests fail; run `swimlet doctor` for the cause",
+            Tone::Bad,
+        );
+    }
+}
+
+fn show_marking(page: &mut Page, status: &v1::Status) {
+    page.row("Profile", &status.profile, Tone::Plain);
     show_node_mark_delay(page, status);
     for policy in &status.policies {
         let nodes = count(policy.nodes as u64, "node");
@@ -261,25 +366,8 @@ fn show_marking(page: &mut Page, status: &v1::Status) {
         }
         page.row("Policy", &text, Tone::Plain);
     }
-    if let Some(reason) = &status.paused {
-        page.row(
-            "Paused",
-            &format!("all writes; reason: {reason}"),
-            Tone::Warning,
-        );
-    }
-    let breakers = restricting_breakers(status);
-    if breakers.is_empty() {
+    if restricting_breakers(status).is_empty() {
         page.row("Breakers", "none", Tone::Plain);
-    } else {
-        let text = format!("{}: marking is restricted", breakers.join(", "));
-        page.row("Breakers", &text, Tone::Bad);
-    }
-    if let Some(nodes) = status.shared_cause {
-        page.row("Shared cause", &requests::shared_cause(nodes), Tone::Bad);
-    }
-    if most_agents_shut_down(status) {
-        page.row("Warning", AGENTS_SHUT_DOWN, Tone::Bad);
     }
     let writes = &status.writes;
     let mut text = format!(
@@ -359,10 +447,6 @@ fn show_regime(page: &mut Page, report: &v1::RegimeStatus) {
         non_negative(report.leases_standard_per_s - report.leases_per_s)
     );
     page.row("Regime", &text, Tone::Plain);
-    if report.unsafe_flaps.is_some() {
-        let text = "healthy nodes flap or will flap; run `swimlet doctor` for the fix";
-        page.row("", text, Tone::Bad);
-    }
 }
 
 /// Returns 0 for a negative rate, and for the -0.0 that is the sum of no rates.
@@ -423,51 +507,6 @@ fn show_nodes_and_zones(page: &mut Page, status: &v1::Status) {
     }
 }
 
-fn show_unhealthy_nodes(page: &mut Page, overview: &Overview) {
-    let nodes = &overview.nodes;
-    if nodes.is_empty() {
-        return;
-    }
-    page.heading("Nodes that need attention");
-    let mut rows = vec![["NODE", "FOR", "VERDICT"].map(str::to_owned)];
-    rows.extend(nodes.iter().take(NODES_MAX).map(|node| {
-        let failure = node.account.as_ref().filter(|it| !it.summary.is_empty());
-        let (since_ms, mut verdict) = match failure {
-            Some(account) if is_down(node) || !is_suspect(node) => {
-                let undated = Account {
-                    for_ms: None,
-                    ..account.clone()
-                };
-                (
-                    account.for_ms,
-                    format!("{}; {}", account.verdict, describe(&undated)),
-                )
-            }
-            // `since_ms` is the age of the verdict, not of the suspicion.
-            _ if is_suspect(node) => {
-                let reporters = count(as_u64(node.accusers), "member");
-                (None, format!("Suspect (reported by {reporters})"))
-            }
-            _ => (
-                Some(node.since_ms),
-                format!("{} ({})", node.verdict, node.rule),
-            ),
-        };
-        let since = since_ms.map_or("-".to_owned(), age);
-        let request = node.heartbeat_request.as_ref();
-        if let Some(request) = request.filter(|request| request.asked_ms_ago.is_some()) {
-            verdict = format!("{verdict}; heartbeat request {}", request.state);
-        }
-        [node.name.clone(), since, verdict]
-    }));
-    page.table(&rows);
-    if nodes.len() > NODES_MAX {
-        let more = nodes.len() - NODES_MAX;
-        page.paragraph(&format!("… and {more} more; use -o json to list them all."));
-    }
-    page.paragraph("Run `swimlet explain NODE` for details.");
-}
-
 fn show_aggregators(page: &mut Page, aggregators: &[AggregatorPod]) {
     if aggregators.is_empty() {
         return;
@@ -520,294 +559,4 @@ pub(super) const GRANT_HINT: &str = "To grant access, an admin binds the Cluster
     you, and the Role swimlet-cli in swimlet's namespace";
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn without_a_query_the_state_is_unknown_unless_the_lease_has_expired() {
-        for (renewed_s_ago, expected) in [
-            (None, "Unknown: swimlet may be working Leader unknown"),
-            (
-                Some(1),
-                "Leader a holds the Lease (last renewed 1.0 s ago) Aggregators",
-            ),
-            (Some(11), "State Unavailable."),
-        ] {
-            let mut discovery = aggregators::tests::without_token().await;
-            discovery.lease = renewed_s_ago.map(|_| aggregators::LeaseInfo {
-                holder: "a".to_owned(),
-                duration_s: 10,
-                renewed_s_ago,
-                ..Default::default()
-            });
-            let text = page_text(&Overview::new(discovery, Vec::new(), Vec::new(), None));
-            assert!(text.starts_with("swimlet: your account may not"), "{text}");
-            assert!(text.contains(expected), "{text}");
-        }
-    }
-
-    /// Behind a firewall, only the Lease shows whether swimlet works.
-    #[tokio::test]
-    async fn an_unreachable_leader_is_unknown_while_it_renews_the_lease() {
-        for (renewed_s_ago, has_standby, expected) in [
-            (1, false, "State Unknown"),
-            (1, true, "State Unknown"),
-            (60, false, "State Unavailable"),
-            (60, true, "State Unavailable"),
-        ] {
-            let mut discovery = aggregators::tests::behind_a_firewall(renewed_s_ago).await;
-            discovery
-                .aggregators
-                .extend(has_standby.then(|| AggregatorPod {
-                    status: Some(v1::Status::default()),
-                    ..AggregatorPod::default()
-                }));
-            let text = page_text(&Overview::new(discovery, Vec::new(), Vec::new(), None));
-            assert!(text.contains(expected), "{text}");
-            assert!(text.contains("allow TCP 10273"), "{text}");
-            assert!(text.contains("may not use a port-forward"), "{text}");
-            let state = text.split(" Leader ").next().unwrap();
-            assert_eq!(state.contains("left to Kubernetes"), renewed_s_ago > 1);
-        }
-    }
-
-    #[test]
-    fn a_shared_cause_restricts_and_departed_agents_only_warn() {
-        let page_text = |shared_cause: Option<u64>| {
-            let status = serde_json::json!({
-                "leads": true, "edge": {"api_answers": true, "nodes_fresh": true},
-                "brakes": ["covered-by-none"], "shared_cause": shared_cause,
-                "proof": {"passing": 2, "failing": 4},
-            });
-            let status = serde_json::from_value(status).unwrap();
-            let page = page_of(status, v1::Verdicts::default()).plain();
-            page.split_whitespace().collect::<Vec<_>>().join(" ")
-        };
-        let warned = page_text(None);
-        for part in ["State Working", "most agents shut down", "2 of 6 nodes"] {
-            assert!(warned.contains(part), "{warned}");
-        }
-        let restricted = page_text(Some(4));
-        for part in ["State Restricted", "4 nodes lack proof of life"] {
-            assert!(restricted.contains(part), "{restricted}");
-        }
-    }
-
-    /// The account of a node that is down, and of which this much is marked.
-    fn down(verdict: &str, marked: &str) -> Account {
-        let account = serde_json::json!({
-            "health": "down", "verdict": verdict, "marked": marked, "summary": "what was done",
-        });
-        serde_json::from_value(account).unwrap()
-    }
-
-    /// A working leader's view of nodes `n0`, `n1`, … with these verdicts. Those that are down have their `marked`.
-    fn overview(cells: &[(&str, Option<&str>)]) -> Overview {
-        let mut status = serde_json::from_str::<v1::Status>(
-            r#"{"leads": true, "edge": {"api_answers": true, "nodes_fresh": true}}"#,
-        )
-        .unwrap();
-        let mut nodes = Vec::new();
-        for (index, &(verdict, marked)) in cells.iter().enumerate() {
-            *status
-                .nodes
-                .by_verdict
-                .entry(verdict.to_owned())
-                .or_default() += 1;
-            nodes.push(v1::Standing {
-                name: format!("n{index}"),
-                verdict: verdict.to_owned(),
-                account: marked.map(|marked| down(verdict, marked)),
-                ..v1::Standing::default()
-            });
-        }
-        let accounts = nodes
-            .iter()
-            .filter_map(|node| Some((node.name.clone(), node.account.clone()?)));
-        let live = v1::live::Update {
-            accounts: Some(accounts.collect()),
-            ..Default::default()
-        };
-        let mut discovery = Discovery::default();
-        discovery.aggregators.push(AggregatorPod {
-            status: Some(status),
-            ..AggregatorPod::default()
-        });
-        Overview::new(discovery, nodes, Vec::new(), live.try_into().ok())
-    }
-
-    fn page_text(overview: &Overview) -> String {
-        let page = page(overview).plain();
-        page.split_whitespace().collect::<Vec<_>>().join(" ")
-    }
-
-    #[test]
-    fn the_accounts_say_which_nodes_are_down_whatever_their_verdicts() {
-        let unmarked = "Working: 1 of 2 nodes down (1 not marked)";
-        let cut_off = "Working: 0 of 2 nodes down, 1 cut off from peers";
-        for (verdict, marked, expected, tone) in [
-            ("Left", None, "Working: 0 of 2 nodes down", Tone::Good),
-            (
-                "Alive",
-                Some("node"),
-                "Working: 1 of 2 nodes down",
-                Tone::Warning,
-            ),
-            ("Left", Some("no"), unmarked, Tone::Warning),
-            ("MeshCutOff", Some("no"), unmarked, Tone::Warning),
-            ("MeshCutOff", None, cut_off, Tone::Warning),
-        ] {
-            let overview = overview(&[("Alive", None), (verdict, marked)]);
-            assert_eq!(state(&overview), (expected.to_owned(), tone), "{verdict}");
-            let text = page_text(&overview);
-            assert_eq!(
-                text.contains("down: what was done"),
-                marked.is_some(),
-                "{text}"
-            );
-        }
-        let unchecked = overview(&[("Left", Some("node")), ("Unmonitored", Some("node"))]);
-        assert_eq!(Vec::from_iter(&unchecked.down_unchecked), ["n1"]);
-    }
-
-    #[test]
-    fn without_accounts_no_number_of_nodes_is_said_to_be_down() {
-        let mut overview = overview(&[("Alive", None)]);
-        overview.down = Down::try_from(v1::live::Update::default())
-            .ok()
-            .map(|down| down.all);
-        let unread = "Working: at least 0 of 1 node down".to_owned();
-        assert_eq!(state(&overview), (unread, Tone::Warning));
-    }
-
-    #[test]
-    fn a_failed_mark_degrades_the_state_until_the_node_is_marked() {
-        let failing = "Degraded: 1 of 1 node down (1 not marked); swimlet cannot mark n0: denied";
-        for (marked, expected) in [("no", failing), ("node", "Working")] {
-            let live = serde_json::json!({
-                "accounts": {"n0": down("Unreachable", marked)},
-                "failed_marks": [{"node": "n0", "error": "denied"}],
-            });
-            let live: v1::live::Update = serde_json::from_value(live).unwrap();
-            let discovery = overview(&[("Unreachable", Some(marked))]).discovery;
-            let overview = Overview::new(discovery, Vec::new(), Vec::new(), live.try_into().ok());
-            let (text, _) = state(&overview);
-            assert!(text.starts_with(expected), "{text}");
-        }
-    }
-
-    #[test]
-    fn with_nothing_behind_it_swimlet_works_only_if_it_marks_failed_nodes() {
-        let unmarked = "Degraded: 1 of 2 nodes down (1 not marked); n1 stays unmarked";
-        for (regime, mode, rule, down_s, expected) in [
-            ("external", "enforce", "BrakeGraded", 10, "Working"),
-            ("external", "enforce", "BrakeGraded", 60, unmarked),
-            ("external", "enforce", "Hold", 19 * 60, "Working"),
-            ("external", "enforce", "Hold", 20 * 60, unmarked),
-            (
-                "external",
-                "observe",
-                "BrakeGraded",
-                10,
-                "the mode is observe",
-            ),
-            ("relaxed", "observe", "Hold", 3_600, "Working"),
-        ] {
-            let mut overview = overview(&[("Alive", None), ("Withheld", Some("no"))]);
-            let account = overview.nodes[0].account.as_mut().unwrap();
-            (account.awaits, account.for_ms) = (rule.to_lowercase(), Some(down_s * 1_000));
-            let status = overview.discovery.aggregators[0].status.as_mut().unwrap();
-            (status.regime.regime, status.mode) = (Some(regime.to_owned()), mode.to_owned());
-            let (text, _) = state(&overview);
-            assert!(text.contains(expected), "{text}");
-            let is_working = expected == "Working";
-            assert_eq!(text.starts_with("Working"), is_working, "{text}");
-            assert_eq!(text.contains("detection is off"), !is_working, "{text}");
-        }
-    }
-
-    #[test]
-    fn no_lease_renewals_are_not_shown_as_a_negative_rate() {
-        let mut status = v1::Status::default();
-        status.regime.regime = Some("external".to_owned());
-        (
-            status.regime.leases_per_s,
-            status.regime.leases_standard_per_s,
-        ) = (-0.0, -0.0);
-        let page = page_of(status, v1::Verdicts::default()).plain();
-        assert!(
-            page.contains(" 0.0 Lease") && !page.contains("-0"),
-            "{page}"
-        );
-    }
-
-    /// A suspected node must not appear as Alive in the counts or in the list.
-    #[test]
-    fn a_node_with_an_open_case_is_suspect_and_shows_its_request() {
-        let status = serde_json::json!({
-            "nodes": {"by_verdict": {"Alive": 3}, "suspected": 1},
-            "zones": [{"name": "a", "nodes": 2, "alive": 2, "suspected": 1}, {"name": "b"}],
-            "heartbeat_requests": {"enabled": true, "askable": 2, "unsupported": 1},
-        });
-        let verdicts = serde_json::json!({"nodes": [{
-            "name": "n1", "verdict": "Alive", "suspected": true, "accusers": 2,
-            "heartbeat_request": {"state": "unanswered", "asked_ms_ago": 900},
-        }]});
-        let status = serde_json::from_value(status).unwrap();
-        let page = page_of(status, serde_json::from_value(verdicts).unwrap()).plain();
-        let words = page.split_whitespace().collect::<Vec<_>>().join(" ");
-        for part in [
-            "3: 2 Alive, 1 Suspect",
-            "ALIVE a 2 1",
-            "2 of 3 nodes with an agent can be asked",
-            "n1 - Suspect (reported by 2 members); heartbeat request unanswered",
-        ] {
-            assert!(words.contains(part), "{part:?} is missing in:\n{page}");
-        }
-    }
-
-    #[test]
-    fn the_node_mark_delay_and_what_remains_of_it_are_shown() {
-        let status = serde_json::json!({"settings": {"node-mark-delay": {"value": "40s"}}});
-        let verdicts = serde_json::json!({"nodes": [{"account": {
-            "health": "down", "cause": "silent", "summary": "waiting", "awaits_ms": 3_000,
-        }}]});
-        let status = serde_json::from_value(status).unwrap();
-        let page = page_of(status, serde_json::from_value(verdicts).unwrap()).plain();
-        for part in [
-            "other pods 40s after",
-            "down (silent host): waiting (3.0 s left)",
-        ] {
-            assert!(page.contains(part), "{part:?} is missing in:\n{page}");
-        }
-    }
-
-    #[test]
-    fn the_state_line_reports_working_paused_restricted_degraded_or_unavailable() {
-        let status = |change: fn(&mut v1::Status)| {
-            let mut cells = vec![("Alive", None); 3];
-            cells.extend([("Unreachable", Some("node")), ("Withheld", Some("node"))]);
-            let mut overview = overview(&cells);
-            change(overview.discovery.aggregators[0].status.as_mut().unwrap());
-            state(&overview).0
-        };
-        assert_eq!(status(|_| ()), "Working: 2 of 5 nodes down");
-        let paused = status(|status| status.paused = Some(String::new()));
-        assert!(paused.starts_with("Paused: 2 of 5"), "{paused}");
-        let restricted = status(|status| status.brakes.push("share".to_owned()));
-        assert!(restricted.starts_with("Restricted"), "{restricted}");
-        let stale = status(|status| status.edge.nodes_fresh = false);
-        assert!(stale.starts_with("Degraded"), "{stale}");
-        assert!(status(|status| status.nodes.without_agent = 2).starts_with("Working"));
-        let no_mesh = status(|status| status.nodes.without_agent = 3);
-        assert!(no_mesh.starts_with("Degraded"), "{no_mesh}");
-        let leaderless = status(|status| status.leads = false);
-        assert!(
-            leaderless.starts_with("Unavailable: there is no leader"),
-            "{leaderless}"
-        );
-        let mut absent = overview(&[]);
-        absent.discovery.aggregators.clear();
-        assert!(state(&absent).0.starts_with("Unavailable"));
-    }
-}
+mod tests;

@@ -6,11 +6,15 @@ use std::time::Duration;
 
 use anstyle::{AnsiColor, Style};
 
+use crate::caller;
+
 const WIDTH: usize = 80;
 /// The column at which the text of a labelled row starts.
 const INDENT: usize = 13;
-/// The namespace that a command uses without `-n`.
-const DEFAULT_NAMESPACE: &str = "swimlet-system";
+/// The lines that a terminal shows at least, besides its prompt.
+const SCREEN_LINES: usize = 23;
+/// Stands for the spaces in a command while its text is wrapped, so that the command can be copied.
+const NO_BREAK: &str = "\u{a0}";
 
 /// The style of a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +63,12 @@ impl Page {
 
     /// Adds a command. It is never wrapped, so that it can be copied.
     pub(super) fn command(&mut self, command: &str) {
-        let _ = writeln!(self.0, "{}{}", " ".repeat(INDENT), sanitize(command));
+        let _ = writeln!(
+            self.0,
+            "{}{}",
+            " ".repeat(INDENT),
+            sanitize(&caller::command(command))
+        );
     }
 
     /// Adds a table whose first row is the header. Only the last column wraps.
@@ -96,15 +105,8 @@ impl Page {
         }
     }
 
-    /// Adds `-n` to each swimlet command that the text quotes in backticks, unless it is the default.
-    pub(super) fn in_namespace(self, namespace: &str) -> Self {
-        let complete = |span: &str| match span.strip_suffix('`') {
-            Some(quoted) if namespace != DEFAULT_NAMESPACE && is_swimlet_command(quoted) => {
-                format!("{quoted} -n {}`", sanitize(namespace))
-            }
-            _ => span.to_owned(),
-        };
-        Self(self.0.split_inclusive('`').map(complete).collect())
+    pub(super) fn fits_screen(&self) -> bool {
+        self.0.lines().count() <= SCREEN_LINES
     }
 
     /// Returns the text with its styles, for the fuzz targets.
@@ -126,7 +128,6 @@ impl Page {
     }
 
     /// Returns the text without styles.
-    #[cfg(test)]
     pub(super) fn plain(&self) -> String {
         anstream::adapter::strip_str(&self.0).to_string()
     }
@@ -140,20 +141,14 @@ impl Page {
         let options = textwrap::Options::new(columns)
             // Do not split node names at hyphens, because operators copy them.
             .word_splitter(textwrap::WordSplitter::NoHyphenation)
+            .break_words(false)
             .initial_indent(first)
             .subsequent_indent(rest);
-        for line in textwrap::wrap(&sanitize(text), options) {
-            let line = line.trim_end();
+        for line in textwrap::wrap(&sanitize(&caller::in_text(text, NO_BREAK)), options) {
+            let line = line.trim_end().replace(NO_BREAK, " ");
             let _ = writeln!(self.0, "{style}{line}{style:#}");
         }
     }
-}
-
-/// The command may be wrapped, with styles around each line.
-fn is_swimlet_command(quoted: &str) -> bool {
-    let plain = anstream::adapter::strip_str(quoted).to_string();
-    let words: Vec<&str> = plain.split_whitespace().collect();
-    quoted.starts_with("swimlet") && matches!(words[..], ["swimlet", _] | ["swimlet", _, _])
 }
 
 impl Tone {
@@ -212,6 +207,20 @@ pub(super) fn count(number: u64, what: &str) -> String {
     format!("{number} {what}{plural}")
 }
 
+/// Returns the name in a Node's reference, such as `node/NAME` from `kubectl get -o name`.
+pub(crate) fn node_name(text: &str) -> &str {
+    match text.split_once('/') {
+        Some(("node" | "nodes" | "no", name)) => name,
+        _ => text,
+    }
+}
+
+/// Returns the argument `node`, whose values are strings. The commands report an invalid name themselves.
+pub(crate) fn node_argument() -> clap::Arg {
+    let name = |text: &str| Ok::<_, std::convert::Infallible>(node_name(text).to_owned());
+    clap::Arg::new("node").value_name("NODE").value_parser(name)
+}
+
 pub(crate) fn parse_duration(text: &str) -> Result<jiff::SignedDuration, &'static str> {
     let days = jiff::SpanRelativeTo::days_are_24_hours();
     let duration = text
@@ -226,19 +235,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quoted_commands_get_the_namespace_wherever_they_wrap() {
-        let text = "Run `swimlet explain NODE`, not `helm list`; `swimlet` needs `swimlet doctor`.";
+    fn a_quoted_command_is_never_wrapped() {
         for padding in 0..WIDTH {
-            let shown = |namespace| {
-                let mut page = Page::default();
-                page.row("", &format!("{}{text}", "x ".repeat(padding)), Tone::Bad);
-                let plain = page.in_namespace(namespace).plain();
-                Vec::from_iter(plain.split_whitespace().skip(padding)).join(" ")
-            };
-            assert_eq!(shown("swimlet-system"), text);
-            assert_eq!(
-                shown("ops"),
-                "Run `swimlet explain NODE -n ops`, not `helm list`; `swimlet` needs `swimlet doctor -n ops`."
+            let mut page = Page::default();
+            let text = format!("{}Run `swimlet resume --node a` now.", "x ".repeat(padding));
+            page.row("", &text, Tone::Bad);
+            assert!(
+                page.plain().contains("`swimlet resume --node a`"),
+                "{page:?}"
             );
         }
     }

@@ -99,7 +99,7 @@ async fn power_on_and_end_order(world: &World, node: &Node) {
 /// its own row.
 async fn wait_explain_counts(world: &World, node: &Node, verb: &str, at_least: usize) -> String {
     let explained = async || {
-        let output = admin_output(world, &["explain", node.name()]).await;
+        let output = admin_output(world, &["explain", node.name(), "--verbose"]).await;
         let count = |rest: &str| {
             rest.split_once(" connection")?
                 .0

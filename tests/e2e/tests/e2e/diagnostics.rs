@@ -38,7 +38,7 @@ pub(crate) async fn cluster(mut setup: Setup) -> World {
 
 pub(crate) async fn firewall(world: World) -> World {
     let marks = MarkCounter::start(&world);
-    let page = wait_output(&world, &User::Admin, "status", "State Working").await;
+    let page = wait_output(&world, &User::Admin, "status --verbose", "State Working").await;
     assert!(!page.contains("port-forward"), "{page}");
 
     for binding in [
@@ -54,7 +54,7 @@ pub(crate) async fn firewall(world: World) -> World {
     let page = wait_output(
         &world,
         &User::Admin,
-        "status",
+        "status --verbose",
         "(leader), through a port-forward",
     )
     .await;

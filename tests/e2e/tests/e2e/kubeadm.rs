@@ -177,9 +177,9 @@ impl Run {
         let uninstall = format!("helm uninstall swimlet --namespace {NAMESPACE}");
         let stderr = run_script(&self.world, &uninstall).await.stderr;
         let stderr = String::from_utf8_lossy(&stderr);
-        let warning = "If node Leases are slow or off, restore them";
-        let warned = stderr.contains(warning).then_some(());
-        self.record("helm uninstall", warned.context(stderr.into_owned()));
+        // The Leases and the grace period are at their defaults again.
+        let is_quiet = (!stderr.contains("only a reminder")).then_some(());
+        self.record("helm uninstall", is_quiet.context(stderr.into_owned()));
         sleep_until(would_have_marked).await;
     }
 

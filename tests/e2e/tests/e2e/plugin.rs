@@ -33,7 +33,7 @@ pub(crate) async fn explains_a_mark(world: World) -> World {
     let killed = Instant::now();
     world.crash_until_marked(&node).await;
     wait_mark_in_history(&programs, &admin, &name, killed).await;
-    let page = expect_success(&run(&programs, &admin, &["explain", &name]).await);
+    let page = expect_success(&run(&programs, &admin, &["explain", &name, "--verbose"]).await);
     for part in [
         "set by swimlet:",
         "NodeUnreachableFromPeers",

@@ -32,7 +32,7 @@ const STALLED: [(&str, Phase, &str); 5] = [
         "(vm: reports Off, as it would for a suspended",
     ),
     ("locked", Pending, "rejected the credentials; logins pause"),
-    ("silent-pdu", PoweringOff, "fence (pdu-a: device 2: "),
+    ("silent-pdu", PoweringOff, "--help` (pdu-a: device 2: "),
     (
         "two-methods",
         PoweringOff,

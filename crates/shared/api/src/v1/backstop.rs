@@ -13,7 +13,9 @@ pub enum Backstop {
     Kubernetes(Duration),
     /// The controller managers leave detection to swimlet (KEP-6371).
     Nothing,
-    /// Their settings are not known.
+    /// Their settings are not known, but the kubelets renew default Leases.
+    DefaultLeases,
+    /// Nothing is known.
     #[default]
     Unknown,
 }
@@ -40,6 +42,7 @@ impl RegimeStatus {
         match (self.regime.as_deref(), grace) {
             (Some("external"), _) => Backstop::Nothing,
             (_, Some(Ok(grace))) => Backstop::Kubernetes(grace),
+            (Some("standard"), _) => Backstop::DefaultLeases,
             _ => Backstop::Unknown,
         }
     }

@@ -24,11 +24,11 @@ async fn the_commands_show_fences_and_name_a_missing_permission() {
     let page = words(&place.ask(&["status"]));
     assert!(page.contains("Pending (NoProof), stalled"), "{page}");
     assert_eq!(place.json(&["status"])["fences"][0]["node"], "node-1");
-    let page = words(&place.ask(&["explain", "node-1"]));
+    let page = words(&place.ask(&["explain", "node-1", "--verbose"]));
     for part in ["Policy db: Enforce", "NoProof: no answer\\u{1b}[2J"] {
         assert!(page.contains(part), "{part:?} is missing in:\n{page}");
     }
-    let story = place.json(&["explain", "node-1"]);
+    let story = place.json(&["explain", "node-1", "--verbose"]);
     assert_eq!(story["policies"][0]["fencing"], "Observe", "{story:#}");
     assert_eq!(story["fence"]["reason"], "NoProof", "{story:#}");
     let page = words(&place.ask(&["doctor"]));
@@ -42,7 +42,11 @@ async fn the_commands_show_fences_and_name_a_missing_permission() {
 
     let lists = Matcher::any().resource("nodefences");
     place.fake_api.answer_all(lists, Answer::forbidden("no"));
-    for command in [&["status"][..], &["explain", "node-1"], &["doctor"]] {
+    for command in [
+        &["status"][..],
+        &["explain", "node-1", "--verbose"],
+        &["doctor"],
+    ] {
         let page = words(&place.ask(command));
         let is_named = page.contains("not allowed to") && page.contains("list nodefences.");
         assert!(is_named, "{page}");

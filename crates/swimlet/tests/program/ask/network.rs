@@ -73,7 +73,7 @@ async fn findings_reach_network_explain_and_doctor() {
     assert!(!words(&output).contains("NoDirectPath"));
     prints(&ask(&leader, "explain node-3"), 0, &["NoDirectPath"]);
     let parts = ["none about this node", "does not report"];
-    prints(&ask(&leader, "explain node-4"), 0, &parts);
+    prints(&ask(&leader, "explain node-4 --verbose"), 0, &parts);
 
     let parts = ["FAILED pod network: Pods on node node-1", "no report from"];
     prints(&ask(&leader, "doctor"), 2, &parts);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::extract::{Path, Query, Request, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::{self, Next};
-use axum::response::{IntoResponse, Response};
+use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use serde::Deserialize;
@@ -100,6 +100,11 @@ pub(super) fn router(upstream: Arc<Upstream>, secret: UrlSecret) -> Router {
             router.route(&format!("/{{key}}/{name}"), get(asset))
         });
     assets
+        .route(
+            "/{key}",
+            get(async |Path(key): Path<String>| Redirect::temporary(&format!("/{key}/"))),
+        )
+        .route("/{key}/command.js", get(command_script))
         .route("/{key}/fences", get(fences))
         .route("/{key}/history", get(history))
         .route("/{key}/live", get(live))
@@ -119,7 +124,7 @@ async fn authorize(State(secret): State<Arc<UrlSecret>>, request: Request, next:
         )
             .into_response()
     } else if !secret.matches_path(request.uri().path()) {
-        let message = "Not found. Use the full URL that `swimlet dashboard` printed.\n";
+        let message = "Not found. Use the full URL that the command printed.\n";
         (StatusCode::NOT_FOUND, message).into_response()
     } else {
         next.run(request).await
@@ -139,6 +144,14 @@ fn has_loopback_host(headers: &HeaderMap) -> bool {
         .and_then(|host| host.to_str().ok());
     let name = host.map(|host| host.rsplit_once(':').map_or(host, |(name, _)| name));
     matches!(name, Some("127.0.0.1" | "localhost"))
+}
+
+/// Lets the page print commands as the plugin does.
+async fn command_script() -> impl IntoResponse {
+    let command = crate::caller::command("swimlet \0");
+    let parts = serde_json::json!(command.split_once('\0'));
+    let script = format!("export const command = (words) => {parts}.join(words);\n");
+    ([(header::CONTENT_TYPE, SCRIPT)], script)
 }
 
 async fn live(

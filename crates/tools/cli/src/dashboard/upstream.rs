@@ -3,7 +3,6 @@
 //! The aggregators are discovered at startup, when the selected one fails or loses the leadership,
 //! and before the token expires.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +17,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use crate::aggregators::{Discovery, QUERY_TIMEOUT};
+use crate::caller;
 use crate::cluster::{API_TIMEOUT, Cluster};
 use crate::fencing::{self, Fence};
 use crate::history;
@@ -116,11 +116,18 @@ impl Upstream {
         let path = format!("nodes/{name}");
         let (body, hold) = tokio::join!(self.query(&path, QUERY_TIMEOUT), self.hold(name));
         let body = body?;
-        let (Some(hold), Ok(Value::Object(mut report))) = (hold, serde_json::from_slice(&body))
-        else {
+        let Ok(Value::Object(mut report)) = serde_json::from_slice(&body) else {
             return Ok(body);
         };
-        report.insert("hold".to_owned(), hold.to_string().into());
+        report.extend(hold.map(|hold| ("hold".to_owned(), hold.to_string().into())));
+        for change in report
+            .get_mut("changed_by")
+            .and_then(Value::as_array_mut)
+            .into_iter()
+            .flatten()
+        {
+            *change = caller::in_text(change.as_str().unwrap_or_default(), " ").into();
+        }
         Ok(Value::Object(report).to_string().into_bytes())
     }
 
@@ -133,9 +140,7 @@ impl Upstream {
 
     /// Both networks, from all aggregators.
     pub(super) async fn network(&self) -> Overview {
-        let mut discovery = Discovery::clone(&*self.discovery().await);
-        let down = self.down_aggregator_nodes(&discovery).await;
-        discovery.attribute_errors_to_down_nodes(&down);
+        let discovery = self.explained_discovery().await;
         let overview = Overview::gather(&self.cluster, &discovery).await;
         if !overview.errors.is_empty() {
             // A standby may have been replaced, or may respond again.
@@ -144,23 +149,42 @@ impl Upstream {
         overview
     }
 
-    /// Returns the nodes that are down, among those of the aggregators that do not respond.
-    async fn down_aggregator_nodes(&self, discovery: &Discovery) -> BTreeSet<String> {
-        let pods = discovery.aggregators.iter();
-        let silent = pods.filter(|pod| pod.status.is_none() && !pod.node.is_empty());
-        let queries = silent.map(|pod| async move {
+    /// Asks the others about the node of each aggregator that does not respond. Its own error can only guess at a
+    /// firewall, and a standby takes a failed leader's node only for a suspect.
+    async fn explained_discovery(&self) -> Discovery {
+        let mut discovery = Discovery::clone(&*self.discovery().await);
+        let silent = discovery
+            .aggregators
+            .iter()
+            .filter(|pod| pod.status.is_none() && !pod.node.is_empty());
+        let queries = silent.map(async |pod| {
             let path = format!("nodes/{}", pod.node);
             let report: NodeReport = discovery.query_best(&self.cluster, &path).await.ok()?;
-            (report.standing?.account?.health == Health::Down).then(|| pod.node.clone())
+            Some((pod.node.clone(), report.standing?.account?.health))
         });
-        join_all(queries).await.into_iter().flatten().collect()
+        for (node, health) in join_all(queries).await.into_iter().flatten() {
+            match health {
+                Health::Down => discovery.blame_nodes(&[node].into(), "its node is down"),
+                Health::Suspect => {
+                    discovery.blame_nodes(&[node].into(), "its node may have failed")
+                }
+                Health::Up | Health::Impaired => {}
+            }
+        }
+        discovery
     }
 
     /// The rows and the summary of `swimlet history`.
     pub(super) async fn history(&self) -> Value {
         let (discovery, all) = (self.discovery().await, history::Filter::default());
         match history::Overview::gather(&self.cluster, &discovery, &all).await {
-            Ok(overview) => json!({ "rows": overview.rows(), "summary": overview.summary() }),
+            Ok(overview) => {
+                let summary = overview
+                    .summary()
+                    .into_iter()
+                    .map(|(label, text)| (label, caller::in_text(&text, " ")));
+                json!({ "rows": overview.rows(), "summary": Vec::from_iter(summary) })
+            }
             Err(why) => match self.api_error().await {
                 Some(why) => json!({ "summary": [["Retrying", why]] }),
                 None => json!({ "summary": [["Unknown", why]] }),
@@ -171,10 +195,19 @@ impl Upstream {
     /// Lists the open fences.
     pub(super) async fn fences(&self) -> Fences {
         match fencing::list(&self.cluster).await {
-            Ok(fences) => Fences {
-                fences: fencing::open(&fences, self.cluster.now()),
-                error: None,
-            },
+            Ok(fences) => {
+                let mut fences = fencing::open(&fences, self.cluster.now());
+                for text in fences
+                    .iter_mut()
+                    .flat_map(|it| it.next.iter_mut().chain([&mut it.message]))
+                {
+                    *text = caller::in_text(text, " ");
+                }
+                Fences {
+                    fences,
+                    error: None,
+                }
+            }
             Err(why) => Fences {
                 fences: Vec::new(),
                 error: fencing::may_have_policies(&*self.discovery().await)

@@ -482,7 +482,13 @@ fn nodes(facts: &Facts, has_overdue_heartbeats: bool) -> Check {
         })
         .map(|node| node.name.as_str())
         .collect();
-    let Some(first) = down.first() else {
+    let not_ready = facts
+        .nodes
+        .iter()
+        .flatten()
+        .filter(|node| !node.ready && !down.contains(&node.name.as_str()));
+    let not_ready = Vec::from_iter(not_ready.map(|node| node.name.as_str()));
+    let Some(first) = down.first().or(not_ready.first()) else {
         return match (&facts.nodes, &facts.down) {
             _ if has_overdue_heartbeats => {
                 Check::ok(name, "swimlet finds no failure, but see `heartbeats`")
@@ -495,11 +501,17 @@ fn nodes(facts: &Facts, has_overdue_heartbeats: bool) -> Check {
             ),
         };
     };
-    let reason = format!(
-        "{} down: {}",
-        count(as_u64(down.len()), "node"),
-        name_list(&down)
-    );
+    let groups = [(&down, "down"), (&not_ready, "not Ready")]
+        .into_iter()
+        .filter(|it| !it.0.is_empty());
+    let groups = groups.map(|(nodes, state)| {
+        format!(
+            "{} {state}: {}",
+            count(as_u64(nodes.len()), "node"),
+            name_list(nodes)
+        )
+    });
+    let reason = Vec::from_iter(groups).join("; ");
     Check::warning(name, reason).next(facts.explain_command(first))
 }
 

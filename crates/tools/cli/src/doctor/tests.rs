@@ -307,13 +307,15 @@ fn clock_skew_is_reported() {
         |facts| {
             let nodes = facts.nodes.as_mut().unwrap();
             nodes[1].heartbeat = Some(now() - SignedDuration::from_hours(2));
-            // A failed node's heartbeat is old without any clock skew.
-            nodes[2].heartbeat = nodes[1].heartbeat;
-            nodes[2].ready = false;
             // A null time is ignored.
             nodes[4].heartbeat = None;
         },
     );
+    // A failed node's heartbeat is old without any clock skew.
+    assert_only_finding("nodes", Health::Warning, &["not Ready: node-3"], |facts| {
+        let node = &mut facts.nodes.as_mut().unwrap()[2];
+        (node.heartbeat, node.ready) = (Some(now() - SignedDuration::from_hours(2)), false);
+    });
     assert_only_finding(
         "clocks",
         Health::Warning,

@@ -48,7 +48,8 @@ pub(super) fn of(timeline: &[Entry], is_control_plane: bool) -> Vec<SlowStage> {
         return slow;
     }
     if detected.is_some_and(|seconds| seconds > DETECTION_MAX_S) {
-        let advice = "Detection. `swimlet explain` says what swimlet waited for.";
+        let advice =
+            "Detection. `swimlet history` says whether a pause or a change of leader delayed it.";
         add(NodeMark, advice, "README.md#why-was-a-node-not-marked");
     }
     if lags_behind(PodMark, WouldMark) {

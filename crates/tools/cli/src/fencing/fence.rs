@@ -102,7 +102,7 @@ fn next_step(status: &NodeFenceStatus) -> Option<&'static str> {
 pub(super) const fn next_step_for(reason: Reason) -> Option<&'static str> {
     Some(match reason {
         Reason::NoProof => {
-            "fix the device, or make sure that the machine is off and run: kubectl swimlet fence NODE"
+            "fix the device, or make sure that the machine is off and run `kubectl swimlet fence NODE`"
         }
         Reason::StillOn | Reason::PowerOffTimedOut => "cut the machine's power yourself",
         Reason::PoweringOff => "wait for the power cut; if it stalls, cut the power yourself",
@@ -110,13 +110,13 @@ pub(super) const fn next_step_for(reason: Reason) -> Option<&'static str> {
         Reason::ControlPlaneBusy => "repair or delete the fenced control-plane node",
         Reason::QuorumAtRisk => "restore the other control-plane nodes",
         Reason::CircuitBreaker => "find the cause of the circuit breaker with `swimlet status`",
-        Reason::RepeatLimit => "repair the node, then run: kubectl delete nodefence NODE",
+        Reason::RepeatLimit => "repair the node, then run `kubectl delete nodefence NODE`",
         Reason::NoPolicy | Reason::OverlappingPolicies => {
-            "fix the policies' selectors, or run: kubectl swimlet unfence NODE"
+            "fix the policies' selectors, or run `kubectl swimlet unfence NODE`"
         }
         Reason::CannotPowerOn => "power the machine on yourself",
         Reason::NotRebooted => {
-            "check the data and the method, then run: kubectl swimlet unfence NODE"
+            "check the data and the method, then run `kubectl swimlet unfence NODE`"
         }
         Reason::PowerOffDelay | Reason::PlannedPowerOffDelay => {
             "the fencer cuts the power, unless the node recovers"
@@ -125,16 +125,16 @@ pub(super) const fn next_step_for(reason: Reason) -> Option<&'static str> {
         Reason::LeftOff => "power the machine on when you need it again, or delete the Node",
         Reason::NodeAlive => "the fence ends once the power-off command can no longer take effect",
         Reason::Observing => {
-            "set the fencing mode to Enforce, or run: kubectl swimlet unfence NODE"
+            "set the fencing mode to Enforce, or run `kubectl swimlet unfence NODE`"
         }
         Reason::WouldPowerOff | Reason::WouldRelease => {
             "nothing, until the policy's fencing mode is Enforce"
         }
         Reason::NotConfirmed => {
-            "restore the leading aggregator, or make sure that the machine is off and run: kubectl swimlet fence NODE"
+            "restore the leading aggregator, or make sure that the machine is off and run `kubectl swimlet fence NODE`"
         }
-        Reason::Paused => "to continue, run: kubectl swimlet resume",
-        Reason::Held => "to continue, run: kubectl swimlet resume --node NODE",
+        Reason::Paused => "to continue, run `kubectl swimlet resume`",
+        Reason::Held => "to continue, run `kubectl swimlet resume --node NODE`",
         Reason::Maintenance => "finish the maintenance and clear its condition, or delete the Node",
         Reason::ForeignTaint => {
             "Kubernetes releases the pods for that taint; remove it to let the fencer continue"
@@ -149,7 +149,7 @@ pub(super) const fn next_step_for(reason: Reason) -> Option<&'static str> {
             "the fencer continues once the node's pods and volume attachments are gone; check their finalizers and the CSI driver"
         }
         Reason::Unhealthy => {
-            "the fencer cuts the power, unless the node recovers; to stop it, run: kubectl swimlet unfence NODE"
+            "the fencer cuts the power, unless the node recovers; to stop it, run `kubectl swimlet unfence NODE`"
         }
         Reason::OthersUnhealthy => {
             "look for a common cause, such as a roll-out, and repair the nodes yourself"
@@ -162,7 +162,7 @@ pub(super) const fn next_step_for(reason: Reason) -> Option<&'static str> {
         Reason::AwaitingReady => "if the node does not become Ready, repair it yourself",
         Reason::NotDeleted => "check the Node's finalizers, and admission webhooks",
         Reason::CannotDelete => {
-            "set the Helm value fencer.deleteNodes, or run: kubectl delete node NODE"
+            "set the Helm value fencer.deleteNodes, or run `kubectl delete node NODE`"
         }
         Reason::DeletionRateLimited => "the fencer deletes the Node, unless the node returns",
         Reason::DeletingNode => "the Node goes once its finalizers are done, and its fence with it",

@@ -56,6 +56,16 @@ impl NodeFencing {
         }
     }
 
+    /// Whether the node has an open fence, a failing device or overlapping policies.
+    pub(crate) fn needs_attention(&self) -> bool {
+        let policies = self.policies.as_deref().unwrap_or_default();
+        self.fence.as_ref().is_some_and(|fence| !fence.has_ended())
+            || policies.len() > 1
+            || policies
+                .iter()
+                .any(|policy| !policy.device_problems.is_empty())
+    }
+
     /// Adds the rows for the node's policies.
     pub(crate) fn show_policies(&self, page: &mut Page) {
         let Some(policies) = &self.policies else {

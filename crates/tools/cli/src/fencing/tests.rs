@@ -118,7 +118,7 @@ fn status_lists_open_fences_with_the_stalled_ones_first() {
         fence("n3", "Pending", Reason::BudgetExhausted, None),
     ];
     let mut page = Page::default();
-    table(&mut page, &open(&fences, now()));
+    table(&mut page, &open(&fences, now()), 20);
     assert_eq!(
         page_text(&page),
         "Fences NODE FOR PHASE n3 5 min Pending (BudgetExhausted), stalled \

@@ -60,6 +60,11 @@ impl Advice {
             (Action::Investigate, text.into())
         } else if let Some((_, text)) = recommended_setting(&week, status) {
             (Action::Tune, text)
+        } else if week.covered_ms == 0 && status.is_some_and(all_are_enforced) {
+            (
+                Action::Keep,
+                "None yet, because the record covers no time".into(),
+            )
         } else if status.is_some_and(all_are_enforced) {
             (
                 Action::Keep,
@@ -71,7 +76,8 @@ impl Advice {
                 "Keep observing until the record covers a week".into(),
             )
         } else if totals_since(record, 0).detected == 0 {
-            let text = "swimlet has detected no failure yet. Test it with `swimlet drill NODE`";
+            let text =
+                "swimlet has detected no failure yet. To test it, see `swimlet drill --help`";
             (Action::Observe, text.into())
         } else if week.unknown > 0 {
             let unknown = count(week.unknown, "incident");

@@ -64,7 +64,7 @@ fn both_steps_are_listed_and_a_pause_that_changes_no_node_allows_enforce() {
     let marks = Vec::from_iter(week.rows().into_iter().map(|row| row[2].clone()));
     let expected = ["would: replicas 2.9 s, Node 40 s", "would: replicas 3.1 s"];
     assert_eq!(marks, expected);
-    assert_eq!(week.totals.gained_ms, 46_100);
+    assert_eq!(week.totals.gained_ms, 0, "no pod left");
     assert_eq!(week.advice.action, Action::Enforce);
 }
 
@@ -160,6 +160,7 @@ fn a_node_mark_delay_is_advised_where_brief_outages_were_marked() {
 fn filters_change_the_totals_but_not_the_advice() {
     let mut record = record(7, &[incident(1, "live", 20), incident(6, "failure", 300)]);
     (record.days[0].failures, record.days[6].failures) = (100, 10);
+    record.incidents[1].pods_left_ms = Some(4_200);
     let recent = overview(record.clone(), &["--since=1d12h"]);
     assert_eq!((recent.incidents.len(), recent.totals.failures), (1, 11));
     assert_eq!(recent.totals.covered_ms, DAY_MS * 3 / 2);
@@ -247,7 +248,7 @@ fn a_malformed_incident_stays_one_line_of_text() {
     let page = overview(record(1, &[odd.clone(), odd]), &[]).page().plain();
     let line = page.lines().nth(1).unwrap();
     assert!(
-        line.contains("\\u{1b}[2J") && line.ends_with("failure  not known"),
+        line.contains("\\u{1b}[2J") && line.ends_with("failure  not known  -"),
         "{page}"
     );
 }
@@ -270,4 +271,54 @@ fn observing_is_not_advised_while_nothing_else_detects_failures() {
     status.regime.regime = Some("external".to_owned());
     let Advice { action, text } = Advice::new(&record(1, &[]), Some(&status));
     assert_eq!(action, Action::Investigate, "{text}");
+}
+
+#[test]
+fn a_scale_down_is_planned_and_a_gap_is_a_row() {
+    let mut removal = incident(1, "failure", 100);
+    (removal["planned"], removal["plan"], removal["pods_left_ms"]) =
+        (json!(true), json!("removal"), json!(3_000));
+    let mut record = record(7, &[removal]);
+    record.periods =
+        from_value(json!([{ "kind": "gap", "from_ms": START_MS, "until_ms": START_MS + 90_000 }]))
+            .unwrap();
+    let page = Vec::from_iter(overview(record, &[]).page().plain().split_whitespace()).join(" ");
+    for part in [
+        "(all) no leader for 90 s",
+        "planned (being removed)",
+        "0 failures,",
+        "1 planned",
+    ] {
+        assert!(page.contains(part), "{part:?} is missing in {page}");
+    }
+    assert!(!page.contains("Gained"), "{page}");
+}
+
+#[test]
+fn a_record_that_covers_no_time_gives_no_all_clear() {
+    let status = from_value(json!({ "mode": "enforce" })).unwrap();
+    let text = Advice::new(&record(0, &[]), Some(&status)).text;
+    assert!(text.starts_with("None yet"), "{text}");
+}
+
+#[test]
+fn the_guide_shows_a_nodes_timeline() {
+    let at = |seconds: u64| START_MS + 3 * 3_600_000 + seconds * 1_000;
+    let crash = json!({
+        "node": "n5", "began_ms": at(0), "verdict": "Unreachable", "rule": "NoPacketFromHost", "cause": "silent",
+        "enforced": true, "marked_ms": 2_900, "pods_left_ms": 3_000, "node_marked_ms": 48_000, "away_ms": 176_000,
+        "ending": "rebooted", "outcome": "failure",
+        "cost": { "left_early": 4, "complete": true, "waited": { "stateful": 1 }, "lost_services": 1, "lost_service_names": ["shop/db"] },
+    });
+    let mut record = record(1, &[crash]);
+    let hold = |node| json!({ "kind": "hold", "node": node, "from_ms": at(150), "until_ms": at(600), "reason": "new power supply" });
+    let gap = json!({ "kind": "gap", "from_ms": at(28), "until_ms": at(41) });
+    record.periods = from_value(json!([gap, hold("n5"), hold("another")])).unwrap();
+    let page = overview(record, &["node/n5"]).timeline().plain();
+    let timeline = page.split("\n\n").next().unwrap();
+    let guide = include_str!("../../../../../docs/operate/README.md");
+    assert!(
+        timeline.lines().count() == 11 && guide.contains(timeline),
+        "README.md should show\n{timeline}"
+    );
 }

@@ -312,7 +312,7 @@ impl fmt::Display for Outage {
             Self::Timed(seconds @ ..900) => write!(f, "{seconds} s"),
             Self::Timed(seconds) => write!(f, "{} min", seconds / 60),
             Self::DependsOnOperator => f.write_str("depends on its operator"),
-            Self::DependsOnProxy => f.write_str("not known here; run `swimlet drill`"),
+            Self::DependsOnProxy => f.write_str("not known here; see `swimlet drill --help`"),
             Self::NotChecked => f.write_str("not checked"),
             Self::UntilOperatorActs => f.write_str("until an operator acts"),
             Self::UntilNodeReturns => f.write_str("until the node returns"),

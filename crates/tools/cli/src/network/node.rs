@@ -43,6 +43,10 @@ impl NodeNetwork {
         })
     }
 
+    pub(crate) const fn needs_attention(&self) -> bool {
+        !self.findings.is_empty() || self.silent || self.relayed
+    }
+
     pub(crate) fn show(&self, page: &mut Page) {
         page.heading("Pod network (advisory: it never changes the verdict)");
         for finding in self.findings.iter().take(LISTED_MAX) {

@@ -5,7 +5,9 @@ use swimlet_judge::Verdict;
 
 use super::{Overview, restricting_breakers};
 use crate::backstop::{self, Backstop, stays_unmarked};
+use crate::down::{is_down, is_not_ready};
 use crate::enforcement::all_are_enforced;
+use crate::requests::is_suspect;
 use crate::text::{Tone, count};
 
 /// Returns the first line, which says whether swimlet can mark nodes and how many are down. The
@@ -110,13 +112,44 @@ fn count_down(overview: &Overview, status: &v1::Status) -> (String, Tone) {
     };
     let cut_off = overview.nodes.iter().filter(is_cut_off).count();
     let mut text = format!("{} of {all} down", down.len());
-    if !overview.down_unmarked.is_empty() {
-        text = format!("{text} ({} not marked)", overview.down_unmarked.len());
+    let number = |matches: &dyn Fn(&v1::Standing) -> bool| {
+        overview.nodes.iter().filter(|it| matches(it)).count()
+    };
+    let has_lost_replicas = |node: &v1::Standing| {
+        let cost = node
+            .account
+            .as_ref()
+            .and_then(|account| account.cost.as_ref());
+        overview.down_unmarked.contains(&node.name) && cost.is_some_and(|cost| cost.left_early > 0)
+    };
+    let waiting = number(&has_lost_replicas);
+    let is_planned = |node: &v1::Standing| {
+        is_down(node) && node.account.as_ref().is_some_and(|it| !it.plan.is_empty())
+    };
+    let describe = |counts: [(usize, &str); 3]| {
+        let counts = counts.into_iter().filter(|it| it.0 > 0);
+        Vec::from_iter(counts.map(|(nodes, what)| format!("{nodes} {what}"))).join(", ")
+    };
+    let details = describe([
+        (number(&is_planned), "planned"),
+        (waiting, "with replicas out while the Node waits"),
+        (overview.down_unmarked.len() - waiting, "not marked"),
+    ]);
+    if !details.is_empty() {
+        text = format!("{text} ({details})");
     }
-    if cut_off > 0 {
-        text = format!("{text}, {cut_off} cut off from peers");
+    let others = describe([
+        (cut_off, "cut off from peers"),
+        (number(&is_not_ready), "NotReady"),
+        (
+            number(&|node| is_suspect(node) && !down.contains(&node.name)),
+            "suspect",
+        ),
+    ]);
+    if !others.is_empty() {
+        text = format!("{text}, {others}");
     }
-    let is_healthy = down.is_empty() && cut_off == 0;
+    let is_healthy = down.is_empty() && others.is_empty();
     (
         text,
         if is_healthy {

@@ -151,10 +151,14 @@ impl<'a> Surfaces<'a> {
                 "{field}: {incident:#}"
             );
         }
-        let text = self.world.plugin(&["history", name]).await.output().await;
+        let text = self.world.plugin(&["history"]).await.output().await;
         let text = String::from_utf8(text.unwrap().stdout).unwrap();
         eprintln!("{text}");
-        assert!(text.contains(words), "{text}");
+        assert!(
+            text.lines()
+                .any(|row| row.contains(name) && row.contains(words)),
+            "{text}"
+        );
         self.browser.until("#incidents tr", words);
         self.browser.until("#state", "No node is down");
         let labels = format!(r#"affected_node="{name}",verdict="{verdict}",state="recovered""#);

@@ -152,8 +152,8 @@ impl<'a> Kubelet<'a> {
             let expiry = lease.renew_time.checked_add(lease.duration).ok();
             expiry.is_none_or(|expiry| node.heartbeat <= Some(expiry))
         });
-        let lease = in_use
-            .filter(|lease| !node.ready || facts.age(lease.written_at) <= lease.overdue_after());
+        let lease =
+            in_use.filter(|lease| is_down || facts.age(lease.written_at) <= lease.overdue_after());
         let reported_at = node.reported_at.or(node.heartbeat);
         let last = reported_at.max(stored.map(|lease| lease.written_at));
         // A kubelet that restarts without its Lease reports once, and then not for minutes. So where

@@ -180,7 +180,7 @@ fn a_missing_permission_is_named() {
 async fn a_drain_condition_is_stale_only_without_a_cordon() {
     let node = |name: &str, kind: &str, status: &str, is_cordoned: bool| {
         json!({ "metadata": { "name": name }, "spec": { "unschedulable": is_cordoned },
-            "status": { "conditions": [{ "type": kind, "status": status }] } })
+            "status": { "conditions": [{ "type": kind, "status": status }, { "type": "Ready", "status": "True" }] } })
     };
     let cluster = server::listing(vec![
         node("a", "Drained", "True", false),

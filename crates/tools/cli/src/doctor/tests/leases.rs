@@ -552,3 +552,25 @@ fn an_overdue_heartbeat_is_named_with_the_time_until_kubernetes_marks_the_node()
         assert_eq!(overdue(off, 500, None, change), None);
     }
 }
+
+/// Its Node stays Ready for 40 s, and its Lease is overdue by then.
+#[test]
+fn a_crashed_node_does_not_change_the_advice_on_leases() {
+    let crashed = check("regime", &[Some(40), Some(40)], 50, |facts| {
+        silence(facts, 2, 30);
+        facts.down.as_mut().unwrap().all.insert(node(2).name);
+    });
+    assert_eq!(crashed, check("regime", &[Some(40), Some(40)], 50, |_| ()));
+}
+
+#[test]
+fn a_node_that_reports_not_ready_is_no_all_clear() {
+    let found = check("nodes", &[Some(40), Some(40)], 50, |facts| {
+        facts.nodes.as_mut().unwrap()[1].ready = false
+    });
+    assert_check(
+        found,
+        Health::Warning,
+        &["1 node not Ready: node-2", "explain node-2"],
+    );
+}

@@ -112,7 +112,12 @@ fn a_blocked_mesh_is_reported_with_its_ports() {
     ] {
         let words = ["1 node Ready", "node-4", "UDP 10270 and 10271"];
         assert_only_finding("agents", Health::Warning, &words, node(verdict, ms, true));
-        assert_eq!(findings(node(verdict, ms, false)), []);
+        assert_only_finding(
+            "nodes",
+            Health::Warning,
+            &["not Ready: node-4"],
+            node(verdict, ms, false),
+        );
     }
 }
 

@@ -129,7 +129,7 @@ async fn an_unknown_proxy_gets_no_time_for_the_loss_of_an_api_server() {
         assert_eq!(mock.new_requests("a1").await, [DependsOnProxy; 2], "{why}");
         assert_eq!(mock.new_requests("a2").await, [Timed(50), Timed(3)]);
         let text = mock.text().await;
-        let row = "3 nodes not known here; run `swimlet drill` (as for a1)";
+        let row = "3 nodes not known here; see `swimlet drill --help` (as for a1)";
         assert!(text.contains(row) && text.contains(why), "{text}");
         assert!(!text.contains("Not checked"), "the exit code stays 0");
     }
