@@ -1,6 +1,7 @@
 //! `status`, `explain` and `doctor` as a person calls them: the built binary, a real aggregator,
 //! and a stand-in for the API server with its pod proxy between them.
 
+mod bundle;
 #[cfg(all(
     target_os = "linux",
     target_env = "gnu",

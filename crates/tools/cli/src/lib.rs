@@ -1,5 +1,5 @@
 //! The client commands: `status`, `explain`, `pause`, `resume`, `doctor`, `history`, `impact`, `drill`,
-//! `network`, `dashboard`, `mark-pods`, `fence` and `unfence`.
+//! `network`, `dashboard`, `bundle`, `mark-pods`, `fence` and `unfence`.
 //!
 //! They use the operator's kubeconfig, and reach the aggregators' `/v1` through the API server's pod
 //! proxy. Operators need them most while something is broken. So each command first gathers its
@@ -7,6 +7,7 @@
 
 mod aggregators;
 mod backstop;
+mod bundle;
 mod caller;
 mod cluster;
 mod config;
@@ -55,6 +56,7 @@ use text::{Page, sanitize};
 enum Request {
     Status(Detail),
     Explain(String, Detail),
+    Bundle(bundle::Options),
     Pause(pause::Options),
     Doctor,
     History(history::Filter),
@@ -100,6 +102,7 @@ impl Invocation {
     pub fn parse(name: &str, flags: &ArgMatches) -> Option<Self> {
         Some(Self(match name {
             "status" => Request::Status(Detail::parse(flags)),
+            "bundle" => Request::Bundle(bundle::Options::parse(flags)),
             "explain" => Request::Explain(
                 flags.get_one::<String>("node")?.clone(),
                 Detail::parse(flags),
@@ -120,7 +123,7 @@ impl Invocation {
 
 /// The subcommands with their flags.
 #[must_use]
-pub fn commands() -> [Command; 9] {
+pub fn commands() -> [Command; 10] {
     let [pause, resume] = pause::commands();
     [
         Command::new("status")
@@ -147,6 +150,7 @@ pub fn commands() -> [Command; 9] {
             )
             .args(setting_arguments(SettingsFor::Client)),
         dashboard::command(),
+        bundle::command(),
         mark_pods::command(),
         fence::fence_command(),
         fence::unfence_command(),
@@ -175,6 +179,7 @@ async fn dispatch(request: Request, config: ClientConfig) -> anyhow::Result<Exit
         Request::Explain(node, detail) => {
             explain::run(&cluster, &node, detail, config.output).await
         }
+        Request::Bundle(options) => bundle::run(&cluster, options, config.output).await,
         Request::Pause(options) => pause::run(&cluster, options, config.output).await,
         Request::History(filter) => history::run(&cluster, &filter, config.output).await,
         Request::Impact(options) => impact::run(&cluster, &options, config.output).await,

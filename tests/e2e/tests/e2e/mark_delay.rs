@@ -34,7 +34,42 @@ pub(crate) async fn pause(world: World) -> World {
     world.wait_healthy().await;
     wait_set_to(&world, "False", since, REPLICAS).await;
     marks.assert_at_most(&world, &[(node.name(), 0)]);
+    assert_cost_is_told(&world, &node).await;
     world
+}
+
+/// The pods are those of [`services::deploy`].
+async fn assert_cost_is_told(world: &World, node: &Node) {
+    const COST: &str = "no endpoint elsewhere for default/leader; 3 pods left early, 4 waited \
+                        (1 as a last endpoint, 1 in no Service, 1 node-critical, 1 node-local)";
+    let timeline =
+        crate::plugin::admin_output(world, &["history", &format!("node/{}", node.name())]).await;
+    assert!(
+        timeline.contains(COST) && timeline.contains("restored its replicas"),
+        "{timeline}"
+    );
+
+    let path = world.folder().join("bundle.tar.gz");
+    let printed = crate::plugin::admin_output(world, &["bundle", path.to_str().unwrap()]).await;
+    assert!(!printed.contains("Missing"), "{printed}");
+    let unpacked = tokio::process::Command::new("tar")
+        .arg("-xzOf")
+        .arg(path)
+        .output()
+        .await;
+    let all = String::from_utf8(unpacked.unwrap().stdout).unwrap();
+    for part in [
+        COST,
+        "marked pods NotReady",
+        "ReplicasMarked",
+        "swimlet_mesh_members",
+    ] {
+        assert!(all.contains(part), "{part:?} is not in the bundle");
+    }
+    // A token begins so.
+    assert!(!all.contains("eyJhbGci") && !all.contains("PRIVATE KEY"));
+    let leases = r"get cm/swimlet-ca -n swimlet-system -o=jsonpath={.metadata.annotations.swimlet\.dev/leases}";
+    assert_eq!(world.kubectl(leases).await, "default");
 }
 
 /// The other worker loses power. The second step marks its other pods, and then its Node.
