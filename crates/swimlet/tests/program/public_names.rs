@@ -288,7 +288,7 @@ fn api(names: &mut Names) {
     for (route, response) in &responses {
         fields(names, "v1-field", &format!("{route} "), response);
     }
-    let router = code("crates/detection/aggregator/src/http.rs");
+    let router = code("crates/programs/aggregator/src/http.rs");
     for route in between(&router, ".route(\"", '"') {
         let known = responses.iter().any(|(known, _)| *known == route);
         assert!(known, "add the response type of {route} to this test");
