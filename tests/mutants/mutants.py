@@ -28,9 +28,9 @@ CRATES = Path("crates/detection")
 # The mutated files of each crate, and the test targets that face their mutants, the cheapest first.
 MUTATED = {
     "judge": ("rules.rs", "rules/**/*.rs", "facts.rs", "facts/**/*.rs", "judge/gate.rs", "judge/pod_*.rs", "judge/second_step.rs"),
-    "client": ("pods.rs", "pods/**/*.rs"),
+    "kube-logic": ("pods.rs", "pods/**/*.rs"),
 }
-TESTS = {"judge": ("--lib", "--test=judge"), "client": ("--lib",)}
+TESTS = {"judge": ("--lib", "--test=judge"), "kube-logic": ("--lib",)}
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", "target")).resolve()
 COPY = TARGET / "mutants"
 PARSER = Parser(Language(tree_sitter_rust.language()))

@@ -381,7 +381,7 @@ fn is_heartbeat_request(event: &AuditEvent) -> bool {
 }
 
 fn is_node_request(event: &AuditEvent) -> bool {
-    event.resource == "nodes" && event.uri.contains(swimlet_cluster::NODE_FIELD_MANAGER)
+    event.resource == "nodes" && event.uri.contains(swimlet_kube_io::NODE_FIELD_MANAGER)
 }
 
 /// Whether a request changes an object.

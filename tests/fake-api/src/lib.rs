@@ -10,7 +10,7 @@
 //!   one either drops or refuses connections.
 //!
 //! [`FakeApi::in_front_of`] proxies a real API server with the same request log, faults and kubelets.
-//! The contract tests (`crates/detection/cluster/tests/contract`) run against both, which keeps the fake
+//! The contract tests (`crates/detection/kube-io/tests/contract`) run against both, which keeps the fake
 //! accurate.
 //!
 //! # What it implements

@@ -78,7 +78,7 @@ pub fn certificates(bytes: &[u8]) {
 
 /// Fuzzes API server responses: Nodes, Leases, TokenReviews and errors.
 pub fn answers(bytes: &[u8]) {
-    swimlet_cluster::fuzz_answer(bytes);
+    swimlet_kube_io::fuzz_answer(bytes);
 }
 
 /// Fuzzes the responses that the CLI gets from an aggregator, or from an impostor.

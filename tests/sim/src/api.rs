@@ -8,10 +8,10 @@ mod workloads;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swimlet_client::{ElectionAction, LeaseSeen, Look, Timing};
 use swimlet_judge::{
     Decision, HeartbeatRequest, LeaseRead, NodeRef, NodeRoute, Routes, WriteOutcome,
 };
+use swimlet_kube_logic::{ElectionAction, LeaseSeen, Look, Timing};
 use swimlet_protocol::Moment;
 
 use crate::env::Env;

@@ -1,7 +1,7 @@
 //! An aggregator's Kubernetes client: its watch, its candidacy, its Lease reads and its writes.
 //!
 //! The election, the Lease observer, the writer, the pod controller and all limits are those of
-//! `swimlet-client`. Only the calls around them are modelled.
+//! `swimlet-kube-logic`. Only the calls around them are modelled.
 
 mod attempt;
 mod calls;
@@ -16,12 +16,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use swimlet_client::{
-    Detection, ElectionAction, Fault, LEASE_READS_MAX, LOOK_EVERY, Look, Observer, READS_AT_ONCE,
-    RegimeAction, Schedule, may_request,
-};
 use swimlet_judge::{
     ApiHealth, Decision, Input, LeaseRead, Mode, NodeRef, RegimeSeen, WatchHealth, WriteOutcome,
+};
+use swimlet_kube_logic::{
+    Detection, ElectionAction, Fault, LEASE_READS_MAX, LOOK_EVERY, Look, Observer, READS_AT_ONCE,
+    RegimeAction, Schedule, may_request,
 };
 use swimlet_protocol::{Moment, NodeName};
 use swimlet_roles::AggregatorOutput;

@@ -2,11 +2,11 @@
 
 use std::net::SocketAddr;
 
-use swimlet_client::{ElectionAction, LeaseSeen, Look};
 use swimlet_judge::{
     AgentPod, Decision, HeartbeatRequest, LeaseRead, NodeRef, NodeSeen, PodReport, Routes,
     WriteOutcome,
 };
+use swimlet_kube_logic::{ElectionAction, LeaseSeen, Look};
 use swimlet_protocol::{Moment, NodeName, PortAnswer};
 
 use crate::packet::Packet;

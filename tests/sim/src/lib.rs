@@ -1,7 +1,7 @@
 //! A deterministic discrete-event simulator of a whole cluster.
 //!
 //! It runs the production code: the members of `swimlet-mesh`, the judges of `swimlet-judge`, the
-//! roles around them, and the election and the write queue of `swimlet-client`. It models their
+//! roles around them, and the election and the write queue of `swimlet-kube-logic`. It models their
 //! environment: hosts, the network with QUIC and TCP, kubelets, and the API server.
 //!
 //! The seed determines a run. Only integers affect it, and no order comes from a hash map, so

@@ -13,7 +13,7 @@ use k8s_openapi::api::authorization::v1::{
     ResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec,
 };
 use kube::api::{Api, PostParams};
-use swimlet_cluster::{TokenError, review_token, timed};
+use swimlet_kube_io::{TokenError, review_token, timed};
 use swimlet_process::Clock;
 use swimlet_protocol::{Moment, RateLimiter, lock};
 use tokio::sync::Semaphore;

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use axum::http::Uri;
-use swimlet_cluster::{HeartbeatRequests, Mode, PodSelectors};
 use swimlet_judge::Profile;
+use swimlet_kube_io::{HeartbeatRequests, Mode, PodSelectors};
 use swimlet_protocol::NodeName;
 
 use swimlet_member::{CertificateFiles, MemberConfig};

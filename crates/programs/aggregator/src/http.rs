@@ -23,11 +23,11 @@ use axum::{Extension, Json, Router};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use swimlet_cluster::{
+use swimlet_judge::{ApiHealth, Profile, WatchHealth};
+use swimlet_kube_io::{
     Access, KubeClientHandle, LivenessSource, Mode, PoolSummary, RegimeReport, SourceReport,
     endpoint_permissions, missing_access, workload_permissions,
 };
-use swimlet_judge::{ApiHealth, Profile, WatchHealth};
 use swimlet_process::catalogue;
 use swimlet_protocol::{Identity, NodeName, lock};
 use swimlet_transport::Transport;

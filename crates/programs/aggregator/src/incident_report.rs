@@ -1,10 +1,10 @@
 //! What the judge task reports to the recorder.
 
-use swimlet_cluster::{KubeClientHandle, PodChange};
 use swimlet_judge::{
     Cause, Decision, IN_TREE_REASON, Judge, NODES_MAX, NodeRef, NodeSeen, Plan, Port, Profile,
     ReadyStatus, RequestStatus, Rule, Verdict, WriteOutcome,
 };
+use swimlet_kube_io::{KubeClientHandle, PodChange};
 use swimlet_protocol::{Moment, NodeName, Zone};
 
 /// The marks since the last report, and the state of some nodes.

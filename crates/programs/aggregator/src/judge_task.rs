@@ -8,10 +8,10 @@ use std::time::Duration;
 use swimlet_api::v1::backstop::Backstop;
 use swimlet_api::v1::delays;
 use swimlet_api::v1::reverts::Reverts;
-use swimlet_cluster::KubeClientHandle;
 use swimlet_judge::{
     Decision, Input as JudgeInput, Profile, ReadyStatus, UNREPORTED_AFTER, WriteOutcome,
 };
+use swimlet_kube_io::KubeClientHandle;
 use swimlet_process::{Clock, catalogue, thread_cpu_time};
 use swimlet_protocol::{Moment, lock};
 use swimlet_roles::{

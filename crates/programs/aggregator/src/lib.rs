@@ -40,11 +40,11 @@ use std::time::Duration;
 
 use anyhow::Context;
 use serde_json::Value;
-use swimlet_cluster::{
+use swimlet_judge::Config as JudgeConfig;
+use swimlet_kube_io::{
     Clients, ElectionConfig, HeartbeatRequests, KubeClient, KubeClientConfig, KubeClientHandle,
     PodNetwork, Presence, PresenceCallback, Source, Timing, TrustStore, publish_seeds,
 };
-use swimlet_judge::Config as JudgeConfig;
 use swimlet_process::{
     Metrics, Readiness, Shutdown, admin_router, bind_admin, random_seed, serve_admin, supervise,
 };

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swimlet_cluster::{ECHO_OVERDUE_AFTER, REPORT_OVERDUE_AFTER, RegimeReport};
 use swimlet_judge::{Regime, RequestStatus, Verdict};
+use swimlet_kube_io::{ECHO_OVERDUE_AFTER, REPORT_OVERDUE_AFTER, RegimeReport};
 use swimlet_process::catalogue;
 use swimlet_protocol::{Moment, NodeName};
 use swimlet_roles::Aggregator;

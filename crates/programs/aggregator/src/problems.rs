@@ -7,10 +7,10 @@ use jiff::{SignedDuration, Timestamp};
 use swimlet_api::v1::account::Marked;
 use swimlet_api::v1::backstop::Backstop;
 use swimlet_api::v1::cost::Cost;
-use swimlet_cluster::KubeClientHandle;
 use swimlet_judge::{
     Account, Awaits, Cause, Done, Health, Mode, NodeSeen, Plan, Rule, Standing, Verdict,
 };
+use swimlet_kube_io::KubeClientHandle;
 use swimlet_process::{NODE_SERIES_MAX, catalogue, replace_node_series};
 use swimlet_protocol::NodeName;
 

@@ -1,7 +1,7 @@
 //! Names the pods whose mark is refused or hangs, in `/v1` and in a gauge.
 
 use swimlet_api::v1::RefusedPod;
-use swimlet_cluster::{Fault, KubeClientHandle, Refusal};
+use swimlet_kube_io::{Fault, KubeClientHandle, Refusal};
 use swimlet_process::{NODE_SERIES_MAX, catalogue, replace_node_series};
 use swimlet_protocol::NodeName;
 

@@ -1,8 +1,8 @@
 //! Heartbeat requests as `/v1` and the metrics show them.
 
 use serde_json::Value;
-use swimlet_cluster::Mode;
 use swimlet_judge::{Judge, RequestStats, RequestStatus, Standing, Verdict};
+use swimlet_kube_io::Mode;
 use swimlet_process::catalogue;
 use swimlet_protocol::{Moment, NodeName};
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{Api, PostParams};
 use kube::{Client, ResourceExt};
-use swimlet_cluster::{Detection, Fault, KubeClientHandle, RegimeReport, timed};
 use swimlet_judge::{LEASE_DURATION_DEFAULT, Regime};
+use swimlet_kube_io::{Detection, Fault, KubeClientHandle, RegimeReport, timed};
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 

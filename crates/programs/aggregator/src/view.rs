@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use swimlet_cluster::{KubeClientHandle, KubeClientStats, RegimeReport};
 use swimlet_judge::{
     Brake, Brakes, Health, Judge, LEASE_DURATION_DEFAULT, Mode, NodeRef, NodeSeen, Notice, Profile,
     ReadyStatus, Regime, RequestStatus, Rule, Silences, Standing, Verdict,
 };
+use swimlet_kube_io::{KubeClientHandle, KubeClientStats, RegimeReport};
 use swimlet_process::catalogue;
 use swimlet_protocol::{ADDRESSES_MAX, Moment, NodeName};
 use swimlet_roles::Aggregator;
@@ -519,6 +519,6 @@ mod tests {
         let mut metrics = catalogue::ALL.iter();
         let requests = metrics.find(|metric| metric.name == catalogue::API_REQUESTS);
         let codes = requests.unwrap().labels[0].values;
-        assert_eq!(codes, swimlet_cluster::STATUS_CODES);
+        assert_eq!(codes, swimlet_kube_io::STATUS_CODES);
     }
 }

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{Node, NodeCondition, NodeSpec, NodeStatus, Node
 use kube::Resource;
 use kube::api::ObjectMeta;
 use serde::Deserialize;
-use swimlet_cluster::{HOLD_ANNOTATION, reports_shutdown};
+use swimlet_kube_io::{HOLD_ANNOTATION, reports_shutdown};
 
 /// A Node with only its identity, labels, hold, taints, provider ID, conditions, boot ID and system
 /// UUID. Managed fields and the image list make up most of a whole one.

@@ -14,10 +14,10 @@ use kube::runtime::reflector::ObjectRef;
 use kube::runtime::reflector::store::Writer;
 use kube::runtime::{Controller, WatchStreamExt, watcher};
 use kube::{Api, ResourceExt};
-use swimlet_cluster::Fault;
 use swimlet_fence::{
     Action, Evidence, Fence, Memory, Phase, Power, Ready, Reason, awaits_mark, decide,
 };
+use swimlet_kube_io::Fault;
 use swimlet_policy::{Method, NodeFence};
 use swimlet_process::catalogue::fencer::ACTIONS;
 use tokio::sync::mpsc;

@@ -9,8 +9,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::{Api, ResourceExt};
 use serde_json::json;
-use swimlet_cluster::{Fault, timed};
 use swimlet_fence::{Deletion, Reservation};
+use swimlet_kube_io::{Fault, timed};
 use swimlet_policy::{NodeFence, NodeLivenessPolicy, Phase};
 
 use crate::{CALL_TIMEOUT, Context};

@@ -14,8 +14,8 @@ use kube::api::{Patch, PatchParams};
 use kube::runtime::reflector::ObjectRef;
 use kube::{Api, ResourceExt};
 use serde_json::json;
-use swimlet_cluster::{Fault, timed};
 use swimlet_fence::{Phase, Ready, Reason, Verdict};
+use swimlet_kube_io::{Fault, timed};
 use swimlet_policy::{
     DeviceProblem, FencingStatus, Method, MethodType, NodeFence, NodeLivenessPolicy,
 };

@@ -64,8 +64,8 @@ use kube::runtime::events::{Recorder, Reporter};
 use kube::runtime::reflector::{self, Store};
 use kube::runtime::watcher;
 use kube::{Client, ResourceExt};
-use swimlet_cluster::{Clients, ElectionConfig, Leadership, Source, Timing, run_for_leader};
 use swimlet_fence::Ready;
+use swimlet_kube_io::{Clients, ElectionConfig, Leadership, Source, Timing, run_for_leader};
 use swimlet_process::{
     Metrics, Readiness, Shutdown, admin_router, bind_admin, catalogue::fencer::LEADER, serve_admin,
     supervise,

@@ -3,9 +3,9 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use kube::ResourceExt;
-use swimlet_cluster::{DRAIN_CONDITIONS, Hold, reports_shutdown};
 use swimlet_fence::Ready;
 use swimlet_judge::{Lifecycle, Verdict};
+use swimlet_kube_io::{DRAIN_CONDITIONS, Hold, reports_shutdown};
 
 pub(crate) fn conditions(node: &Node) -> impl Iterator<Item = &NodeCondition> {
     node.status

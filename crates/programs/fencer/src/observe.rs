@@ -10,8 +10,8 @@ use k8s_openapi::api::storage::v1::VolumeAttachment;
 use kube::api::ListParams;
 use kube::runtime::reflector::ObjectRef;
 use kube::{Api, ResourceExt};
-use swimlet_cluster::{Fault, timed};
 use swimlet_fence::{self as rules, Circumstances, Facts, Other, Phase, Policy, Ready, Reason};
+use swimlet_kube_io::{Fault, timed};
 use swimlet_policy::{
     CONTROL_PLANE_LABELS, Mode, NodeFence, NodeLivenessPolicy, PowerOn, Resolved, is_control_plane,
     resolve,

@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use k8s_openapi::api::coordination::v1::Lease;
-use swimlet_cluster::pause_annotation;
+use swimlet_kube_io::pause_annotation;
 
 /// Whether the last Lease that was found had a pause.
 #[derive(Default)]
@@ -24,7 +24,7 @@ impl Pause {
 
 #[cfg(test)]
 mod tests {
-    use swimlet_cluster::PAUSE_ANNOTATION;
+    use swimlet_kube_io::PAUSE_ANNOTATION;
 
     use super::*;
 

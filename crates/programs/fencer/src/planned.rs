@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
-use swimlet_cluster::Fault;
 use swimlet_fence::{Circumstances, Ready, Verdict};
 use swimlet_judge::Lifecycle;
+use swimlet_kube_io::Fault;
 use tokio::time::Instant;
 
 use crate::leader::LeaderResponse;
@@ -67,7 +67,7 @@ impl InServiceReads {
 
 pub(crate) fn is_being_removed(node: &Node) -> bool {
     let taint_keys = release::taints(node).map(|taint| taint.key.as_str());
-    swimlet_cluster::is_being_removed(&node.metadata, taint_keys)
+    swimlet_kube_io::is_being_removed(&node.metadata, taint_keys)
 }
 
 /// Reads the node's circumstances. After a plain crash this sends no request.

@@ -10,8 +10,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, Preconditions};
 use kube::{Api, ResourceExt};
 use serde_json::json;
-use swimlet_cluster::{Fault, timed};
 use swimlet_fence::{TAINT_EFFECT, TAINT_KEY, TAINT_VALUE, is_fencer_taint};
+use swimlet_kube_io::{Fault, timed};
 
 use crate::{CALL_TIMEOUT, Context};
 

@@ -8,8 +8,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{DeleteParams, PostParams, Preconditions};
 use kube::runtime::events::{Event, EventType};
 use kube::{Api, Resource, ResourceExt};
-use swimlet_cluster::{Fault, timed};
 use swimlet_fence::{Fence, Phase, Reason, Record, Repair};
+use swimlet_kube_io::{Fault, timed};
 use swimlet_policy::{self as api, Condition, NodeFence, NodeFenceSpec, NodeFenceStatus};
 
 use crate::observed::Observed;

@@ -105,7 +105,7 @@ const QUEUES: &[&str] = &[
     "revocations",
     "unplaced_pods",
 ];
-/// Those of `swimlet_cluster::STATUS_CODES`.
+/// Those of `swimlet_kube_io::STATUS_CODES`.
 const API_CODES: &[&str] = &[
     "200", "201", "401", "403", "404", "409", "410", "422", "429", "500", "502", "503", "504",
     "none", "other",

@@ -4,7 +4,7 @@ use std::pin::pin;
 
 use k8s_openapi::api::core::v1::Node;
 use kube::{Api, Config};
-use swimlet_cluster::{Clients, READ_TIMEOUT};
+use swimlet_kube_io::{Clients, READ_TIMEOUT};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::time::timeout;

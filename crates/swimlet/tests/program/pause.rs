@@ -6,8 +6,8 @@ use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt;
 use kube::api::{Api, PostParams};
 use serde_json::{Value, json};
-use swimlet_cluster::{Hold, pause_annotation};
 use swimlet_fake_api::{Answer, Matcher, StatusCode, Verb};
+use swimlet_kube_io::{Hold, pause_annotation};
 
 use crate::mark_pods::Cluster;
 

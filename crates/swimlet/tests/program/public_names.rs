@@ -12,11 +12,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use swimlet_api::v1;
-use swimlet_cluster::{
+use swimlet_judge::Verdict;
+use swimlet_kube_io::{
     AGENT_LABEL, HOLD_ANNOTATION, PAUSE_ANNOTATION, ROTATE_ANNOTATION, ROTATION_ANNOTATION,
     WAIT_FOR_NODE_ANNOTATION,
 };
-use swimlet_judge::Verdict;
 use swimlet_monitoring::all_alerts;
 use swimlet_process::catalogue;
 use temp_dir::TempDir;
@@ -338,8 +338,8 @@ fn kubernetes(names: &mut Names) {
         names.add("condition-reason", reason);
     }
     // Event reasons have no table: they are literals where the Events are built.
-    let events = code("crates/detection/cluster/src/writes/events.rs")
-        + &code("crates/detection/cluster/src/writes/events/notices.rs");
+    let events = code("crates/detection/kube-io/src/writes/events.rs")
+        + &code("crates/detection/kube-io/src/writes/events/notices.rs");
     for start in ["reason:\"", "warning(\"", "normal(\""] {
         for reason in between(&events, start, '"') {
             names.add("event-reason", reason);

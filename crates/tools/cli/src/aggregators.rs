@@ -18,7 +18,7 @@ use k8s_openapi::api::core::v1::{Pod, ServiceAccount};
 use kube::api::{Api, ListParams, PostParams};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use swimlet_cluster::{Access, Fault, PodSelectors, pause_annotation};
+use swimlet_kube_io::{Access, Fault, PodSelectors, pause_annotation};
 use swimlet_process::NodeMarkDelay;
 
 pub(crate) use self::error::{ErrorKind, QueryError};

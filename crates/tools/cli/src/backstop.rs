@@ -7,8 +7,8 @@ use k8s_openapi::api::core::v1::Pod;
 use swimlet_api::v1;
 use swimlet_api::v1::account::Account;
 pub(crate) use swimlet_api::v1::backstop::Backstop;
-use swimlet_cluster::{Controller, LivenessSource};
 use swimlet_judge::Regime;
+use swimlet_kube_io::{Controller, LivenessSource};
 
 use crate::text::span;
 
@@ -42,7 +42,7 @@ pub(crate) fn with_flags(status: Option<&v1::Status>, flags: Controller, mixed: 
 /// Whether only some of these controller managers leave detection to swimlet.
 pub(crate) fn are_mixed(managers: &[Pod]) -> bool {
     let is_external = |pods: &[Pod]| {
-        swimlet_cluster::controller_of(pods).source == Some(LivenessSource::External)
+        swimlet_kube_io::controller_of(pods).source == Some(LivenessSource::External)
     };
     !is_external(managers) && managers.chunks(1).any(is_external)
 }

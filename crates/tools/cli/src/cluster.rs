@@ -12,7 +12,7 @@ use kube::client::Body;
 use kube::config::AuthInfo;
 use kube::{Client, Config};
 use serde::de::DeserializeOwned;
-use swimlet_cluster::{
+use swimlet_kube_io::{
     Access, Audience, Fault, KubeconfigError, Login, PluginError, load_kubeconfig, missing_access,
 };
 use tokio::time::timeout;
@@ -233,7 +233,7 @@ impl Cluster {
                 .client
                 .send(request)
                 .await
-                .map_err(swimlet_cluster::fault_of)?;
+                .map_err(swimlet_kube_io::fault_of)?;
             Response::read(response.map(axum::body::Body::new)).await
         };
         timeout(limit, exchange)
@@ -247,7 +247,7 @@ impl Cluster {
         call: impl Future<Output = kube::Result<T>>,
     ) -> Result<T, Fault> {
         match timeout(API_TIMEOUT, call).await {
-            Ok(response) => response.map_err(swimlet_cluster::fault_of),
+            Ok(response) => response.map_err(swimlet_kube_io::fault_of),
             Err(_) => Err(Fault::Timeout(API_TIMEOUT)),
         }
     }

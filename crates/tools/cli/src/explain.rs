@@ -9,8 +9,8 @@ use k8s_openapi::api::core::v1::{Event, Node};
 use kube::ResourceExt;
 use kube::api::{Api, ListParams};
 use serde::Serialize;
-use swimlet_cluster::{Access, Fault, Hold};
 use swimlet_judge::{IN_TREE_REASON, Verdict};
+use swimlet_kube_io::{Access, Fault, Hold};
 use swimlet_protocol::NodeName;
 
 use super::aggregators::Discovery;

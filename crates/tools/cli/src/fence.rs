@@ -10,7 +10,7 @@ use clap::{Arg, ArgMatches, Command};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
-use swimlet_cluster::Fault;
+use swimlet_kube_io::Fault;
 use swimlet_policy::{NodeFence, NodeFenceStatus, Phase};
 use swimlet_process::{SettingsFor, say, setting_arguments, switch_flag};
 use swimlet_protocol::NodeName;

@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use kube::Resource;
 use kube::api::{Api, ListParams};
 use serde::de::DeserializeOwned;
-use swimlet_cluster::Fault;
+use swimlet_kube_io::Fault;
 use swimlet_policy::NodeFence;
 
 use crate::aggregators::Discovery;

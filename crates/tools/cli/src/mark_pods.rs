@@ -11,8 +11,8 @@ use anyhow::anyhow;
 use clap::{ArgAction, ArgMatches, Command};
 use futures::{StreamExt, stream};
 use serde::Serialize;
-use swimlet_cluster::{Fault, NODES_AT_ONCE, SPARED_FOR, UnknownNode, unknown_nodes};
 use swimlet_judge::Verdict;
+use swimlet_kube_io::{Fault, NODES_AT_ONCE, SPARED_FOR, UnknownNode, unknown_nodes};
 
 use super::aggregators::Discovery;
 use super::cluster::Cluster;

@@ -9,9 +9,9 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use swimlet_cluster::{PodParts, is_being_removed};
+use swimlet_kube_io::{PodParts, is_being_removed};
 
-pub(crate) use swimlet_cluster::ZONE_LABEL;
+pub(crate) use swimlet_kube_io::ZONE_LABEL;
 
 pub(crate) const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 /// The shortest toleration that is safe: the taint can outlast a 30 s outage by 25 s.

@@ -19,7 +19,7 @@ use jiff::Timestamp;
 use kube::Client;
 use kube::client::Body;
 use kube::config::AuthInfo;
-use swimlet_cluster::LoadedKubeconfig;
+use swimlet_kube_io::LoadedKubeconfig;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 use tower::BoxError;

@@ -11,7 +11,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use swimlet_cluster::Fault;
+use swimlet_kube_io::Fault;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 

@@ -21,7 +21,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use swimlet_api::v1;
-use swimlet_cluster::{Fault, HOLD_ANNOTATION, Hold, PAUSE_ANNOTATION, pause_parts, pause_value};
+use swimlet_kube_io::{Fault, HOLD_ANNOTATION, Hold, PAUSE_ANNOTATION, pause_parts, pause_value};
 use swimlet_process::{SettingsFor, setting_arguments};
 use swimlet_protocol::NodeName;
 

@@ -23,7 +23,7 @@ use crate::Detail;
 use crate::caller::literal;
 use crate::config::Output;
 use swimlet_api::v1;
-use swimlet_cluster::pause_parts;
+use swimlet_kube_io::pause_parts;
 
 /// The maximum number of zones listed.
 const ZONES_MAX: usize = 24;

@@ -6,7 +6,7 @@ use k8s_openapi::api::admissionregistration::v1::ValidatingWebhook;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 use kube::core::{Selector, SelectorExt};
 use serde::Deserialize;
-use swimlet_cluster::Fault;
+use swimlet_kube_io::Fault;
 
 use crate::cluster::Cluster;
 use crate::pagination;

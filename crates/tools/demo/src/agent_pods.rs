@@ -13,7 +13,7 @@ use kube::api::{Api, Patch, PatchParams, PostParams};
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Client, ResourceExt};
 use serde_json::json;
-use swimlet_cluster::{AGENT_SELECTOR, HEARTBEAT_TOLERATION, REQUESTS_AT_ONCE};
+use swimlet_kube_io::{AGENT_SELECTOR, HEARTBEAT_TOLERATION, REQUESTS_AT_ONCE};
 use swimlet_protocol::lock;
 use tokio::time::sleep;
 

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use anyhow::Context;
 use kube::Config;
-use swimlet_cluster::{Clients, ElectionConfig, KubeClientConfig, Mode, Timing};
 use swimlet_fake_api::claim_subnet;
+use swimlet_kube_io::{Clients, ElectionConfig, KubeClientConfig, Mode, Timing};
 use swimlet_process::{Readiness, random_seed};
 use swimlet_protocol::{ClusterId, Identity, NodeName, Role, Zone};
 use swimlet_transport::{Authority, Credentials, Issued};

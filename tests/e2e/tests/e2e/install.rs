@@ -6,8 +6,8 @@ use anyhow::ensure;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use kube::{Api, ResourceExt};
 use serde_json::{Value, json};
-use swimlet_cluster::{HEARTBEAT_TOLERATION, request_patch};
 use swimlet_e2e::{MarkCounter, NAMESPACE, Release, SOON, World};
+use swimlet_kube_io::{HEARTBEAT_TOLERATION, request_patch};
 use swimlet_protocol::Role;
 use swimlet_rig::{User, consistently, eventually};
 

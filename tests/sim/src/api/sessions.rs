@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swimlet_client::STALE_AFTER;
+use swimlet_kube_logic::STALE_AFTER;
 use swimlet_protocol::Moment;
 
 use crate::env::Env;

@@ -4,11 +4,11 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use swimlet_client::{ElectionAction, LeaseRecord, LeaseSeen, Look, Timing};
 use swimlet_judge::{
     Decision, LeaseRead, Lifecycle, NodeRef, NodeSeen, NodeUid, ReadyCondition, ReadyStatus,
     WriteOutcome,
 };
+use swimlet_kube_logic::{ElectionAction, LeaseRecord, LeaseSeen, Look, Timing};
 use swimlet_protocol::{ClusterId, MemberKey, Moment, NodeName, Role, Zone};
 
 use crate::fault_count::FaultCount;

@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swimlet_client::{
+use swimlet_judge::ReadyStatus;
+use swimlet_kube_logic::{
     CALL_TIMEOUT, MarkReason, Owner, PodFacts, PodName, PodSource, Readiness, Service, SliceKind,
     Traits,
 };
-use swimlet_judge::ReadyStatus;
 use swimlet_protocol::Moment;
 
 use super::ApiServer;
@@ -92,8 +92,12 @@ impl ApiServer {
     }
 
     /// Lists a node's pods, and returns them with the list's resourceVersion. A pod's UID is its index.
-    pub(crate) fn list_pods(&self, now: Moment, node: NodeId) -> (Vec<swimlet_client::Pod>, u64) {
-        let listed = |(index, pod): (usize, Pod)| swimlet_client::Pod {
+    pub(crate) fn list_pods(
+        &self,
+        now: Moment,
+        node: NodeId,
+    ) -> (Vec<swimlet_kube_logic::Pod>, u64) {
+        let listed = |(index, pod): (usize, Pod)| swimlet_kube_logic::Pod {
             // A webhook applies to some nodes, so each has a namespace of its own.
             name: PodName {
                 namespace: node.0.to_string(),
@@ -188,9 +192,9 @@ impl ApiServer {
         env: &Env,
         node: NodeId,
         listed: &PodSource,
-        change: swimlet_client::PodChange,
+        change: swimlet_kube_logic::PodChange,
     ) -> Option<u64> {
-        use swimlet_client::PodChange::{Mark, Restore};
+        use swimlet_kube_logic::PodChange::{Mark, Restore};
         let index: usize = listed.uid.parse().ok()?;
         let pod = self.workloads(node)[index];
         if pod.version.to_string() != listed.version {

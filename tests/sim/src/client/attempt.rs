@@ -1,7 +1,7 @@
 //! Connects the production write attempt to simulated API calls. The attempt makes every decision.
 
-use swimlet_client::{Begun, Fault, Step, Stored, Unknown, WriteEnd, WriteNow};
 use swimlet_judge::{Mode, NodeSeen, ReadyStatus, WriteOutcome};
+use swimlet_kube_logic::{Begun, Fault, Step, Stored, Unknown, WriteEnd, WriteNow};
 use swimlet_protocol::Moment;
 
 use crate::event::{Operation, Reply};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swimlet_client::{ElectionAction, FINISH_WITHIN, HUNG_AFTER};
+use swimlet_kube_logic::{ElectionAction, FINISH_WITHIN, HUNG_AFTER};
 use swimlet_protocol::Moment;
 
 use super::connections::{Pool, Status};
@@ -79,7 +79,7 @@ impl KubeClient {
             .calls
             .values()
             .filter(|in_flight| in_flight.call.pool() == Pool::Heartbeats);
-        requests.count() > swimlet_client::REQUESTS_AT_ONCE
+        requests.count() > swimlet_kube_logic::REQUESTS_AT_ONCE
     }
 
     /// Starts a call and returns its ID.

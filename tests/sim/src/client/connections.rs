@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
-use swimlet_client::{SILENT_AFTER, TCP_RACE, TLS_RACE};
+use swimlet_kube_logic::{SILENT_AFTER, TCP_RACE, TLS_RACE};
 use swimlet_protocol::Moment;
 
 use crate::env::Env;

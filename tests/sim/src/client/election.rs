@@ -1,7 +1,7 @@
 //! An aggregator's candidacy, and what its election calls reveal about the API server.
 
-use swimlet_client::{CallHealth, Election, ElectionAction, LeaseSeen, Timing};
 use swimlet_judge::ApiHealth;
+use swimlet_kube_logic::{CallHealth, Election, ElectionAction, LeaseSeen, Timing};
 use swimlet_protocol::Moment;
 
 use crate::event::Reply;

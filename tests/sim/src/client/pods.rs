@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use swimlet_client::{
+use swimlet_judge::{Input, LeaseRead, Mode, NodeRef};
+use swimlet_kube_logic::{
     AlsoRead, CallId, Fault, LiveNode, NODE_READ_AGE_MAX, Pod, PodAction, PodAnswer, PodChange,
     PodContext, PodController, PodsNow, Service,
 };
-use swimlet_judge::{Input, LeaseRead, Mode, NodeRef};
 use swimlet_protocol::{Moment, NodeName};
 
 use super::{CALL_TIMEOUT, KubeClient};

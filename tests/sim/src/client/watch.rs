@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swimlet_client::{RECONNECT_DELAYS, STALE_AFTER};
 use swimlet_judge::{AgentPod, NodeRef, NodeSeen, Routes, WatchHealth};
+use swimlet_kube_logic::{RECONNECT_DELAYS, STALE_AFTER};
 use swimlet_protocol::{Backoff, Moment};
 
 use crate::event::WatchEvent;

@@ -1,7 +1,7 @@
 //! Carries decisions through the writer's schedule and its attempts.
 
-use swimlet_client::{Begun, Ended, WriteEnd};
 use swimlet_judge::{Decision, Input, Mode, Rule, WriteOutcome};
+use swimlet_kube_logic::{Begun, Ended, WriteEnd};
 use swimlet_protocol::Moment;
 
 use super::attempt::{self, Attempt};

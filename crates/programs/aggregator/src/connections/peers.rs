@@ -39,7 +39,7 @@ pub(super) struct Peers {
 }
 
 impl Peers {
-    /// `of_nodes` is the result of [`swimlet_cluster::KubeClientHandle::node_addresses`].
+    /// `of_nodes` is the result of [`swimlet_kube_io::KubeClientHandle::node_addresses`].
     pub(super) fn new<'a>(
         pods: impl Iterator<Item = &'a Pod> + Clone,
         api_port: Option<u16>,

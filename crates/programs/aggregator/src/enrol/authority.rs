@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use jiff::Timestamp;
-use swimlet_cluster::{Backoff, KeptCa, TrustError, TrustStore};
+use swimlet_kube_io::{Backoff, KeptCa, TrustError, TrustStore};
 use swimlet_process::{Clock, random_seed};
 use swimlet_protocol::{Identity, Moment};
 use swimlet_transport::{Authority, Credentials};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use kube::Client;
-use swimlet_cluster::{node_exists, node_of_token, review_token};
+use swimlet_kube_io::{node_exists, node_of_token, review_token};
 use swimlet_process::Clock;
 use swimlet_protocol::{ClusterId, Identity, Role};
 use swimlet_transport::{EnrolProof, Enrolment, Subject};

@@ -14,7 +14,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use swimlet_cluster::KeptCa;
+use swimlet_kube_io::KeptCa;
 use swimlet_transport::Authority;
 
 use swimlet_member::Lifetimes;
@@ -172,7 +172,7 @@ impl FromStr for Rotation {
             anyhow::anyhow!(
                 "invalid annotation {}={text:?}; restore its previous value, or remove it to keep \
                  the current certificates",
-                swimlet_cluster::ROTATION_ANNOTATION
+                swimlet_kube_io::ROTATION_ANNOTATION
             )
         })
     }

@@ -11,12 +11,12 @@ use k8s_openapi::api::events::v1::Event;
 use kube::Client;
 use kube::api::{Api, ListParams, Patch, PatchParams, PostParams};
 use serde_json::json;
-use swimlet_cluster::{
+use swimlet_fake_api::{FakeApi, HollowKubelet, KubeletSpec, Options, Verb, claim_subnet};
+use swimlet_fixtures::wait::Poll;
+use swimlet_kube_io::{
     CA_CERTIFICATES, Clients, ElectionConfig, KeptCa, KubeClientConfig, Mode, ROTATE_ANNOTATION,
     Timing, TrustStore,
 };
-use swimlet_fake_api::{FakeApi, HollowKubelet, KubeletSpec, Options, Verb, claim_subnet};
-use swimlet_fixtures::wait::Poll;
 use swimlet_mesh::Event as MeshEvent;
 use swimlet_process::Readiness;
 use swimlet_protocol::{Identity, NODE_NAME_BYTES_MAX, Role};

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use swimlet_api::v1::cost::Cost;
 use swimlet_api::v1::history::Incident;
-use swimlet_cluster::Cost as CostRead;
 use swimlet_judge::Plan;
+use swimlet_kube_io::Cost as CostRead;
 use swimlet_protocol::Moment;
 
 /// The nodes that fail together have their incidents by then, and the first step has marked their replicas.

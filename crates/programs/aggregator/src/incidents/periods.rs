@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swimlet_api::v1::history::{Period, PeriodKind};
-use swimlet_cluster::Hold;
+use swimlet_kube_io::Hold;
 use swimlet_protocol::NodeName;
 
 /// Of each kind, so that a rolling maintenance displaces no pause. A period takes up to 1,200 bytes.

@@ -5,8 +5,8 @@ use std::mem::{replace, take};
 use std::time::Duration;
 
 use swimlet_api::v1::history::{Ending, FAILURE_MS, History, Incident};
-use swimlet_cluster::{Cost, Failure};
 use swimlet_judge::{NodeRef, Profile, Step};
+use swimlet_kube_io::{Cost, Failure};
 use swimlet_protocol::{Moment, NodeName};
 
 use super::cost::READ_AGAIN_AFTER;

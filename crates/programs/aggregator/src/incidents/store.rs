@@ -11,7 +11,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::{Api, PostParams};
 use kube::{Client, Resource};
 use swimlet_api::v1::history::{CONFIG_MAP, History, KEY};
-use swimlet_cluster::timed;
+use swimlet_kube_io::timed;
 use swimlet_protocol::{Moment, lock};
 
 use super::{Recorder, TIMEOUT};

@@ -8,8 +8,8 @@ mod told;
 use std::collections::BTreeMap;
 
 use swimlet_api::v1::history::{History, Incident, Outcome, Totals};
-use swimlet_cluster::{Cost, MarkReason, PodChange};
 use swimlet_judge::{Cause, NodeRef, RequestStatus, Verdict, WriteOutcome};
+use swimlet_kube_io::{Cost, MarkReason, PodChange};
 use swimlet_protocol::NodeName;
 
 use super::recorder::SAMPLES_MAX;
@@ -161,7 +161,7 @@ impl World {
             if let Some((node, renewal)) = self.recorder.lease_to_read(now).zip(self.lease) {
                 self.recorder.handle_lease(now, &node, renewal);
             }
-            for swimlet_cluster::Failure { node, .. } in
+            for swimlet_kube_io::Failure { node, .. } in
                 self.recorder.costs_to_read(now, COSTS_PER_TICK).0
             {
                 self.cost_reads += 1;

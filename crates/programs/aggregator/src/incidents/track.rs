@@ -4,8 +4,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use swimlet_api::v1::history::{Ending, FAILURE_MS, Incident, Outcome};
-use swimlet_cluster::{Cost, MarkReason, PodChange};
 use swimlet_judge::{Cause, Plan, RequestStatus, Verdict, WriteOutcome};
+use swimlet_kube_io::{Cost, MarkReason, PodChange};
 use swimlet_protocol::Moment;
 
 use super::cost::CostTrack;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Node, Secret};
 use kube::{Api, ResourceExt};
-use swimlet_cluster::timed;
 use swimlet_fence::Evidence;
+use swimlet_kube_io::timed;
 use swimlet_policy::{
     self as policy, HttpTarget, Method, MethodType, MethodWarning, ProxmoxTarget, RedfishTarget,
     Risk,

@@ -8,7 +8,7 @@ use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use k8s_openapi::api::core::v1::Pod;
 use kube::Api;
-use swimlet_cluster::Fault;
+use swimlet_kube_io::Fault;
 use tokio::time::timeout;
 
 use super::{Cluster, Response, get, transport_fault};
@@ -33,7 +33,7 @@ impl Cluster {
             let mut forwarder = pods
                 .portforward(pod, &[port])
                 .await
-                .map_err(swimlet_cluster::fault_of)?;
+                .map_err(swimlet_kube_io::fault_of)?;
             let stream = forwarder.take_stream(port);
             let stream = stream.ok_or_else(|| transport_fault("the port is not forwarded"))?;
             let handshake = http1::handshake(TokioIo::new(stream)).await;

@@ -8,7 +8,7 @@ use rustls::crypto::{CryptoProvider, KeyProvider, ring};
 use rustls::pki_types::PrivateKeyDer;
 use rustls::sign::{Signer, SigningKey};
 use rustls::{SignatureAlgorithm, SignatureScheme};
-use swimlet_cluster::{ClientError, client_of};
+use swimlet_kube_io::{ClientError, client_of};
 
 const OLD_VERSION: &str = "UnsupportedCertVersion";
 /// Parts of rustls' error messages, and their causes. A `Fault` keeps only the text of an error.

@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::Node;
 use kube::api::Api;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use swimlet_cluster::{Fault, Hold};
+use swimlet_kube_io::{Fault, Hold};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{Namespace, Pod};
 use kube::ResourceExt;
 use kube::api::{Api, ListParams};
 use serde_json::{Value, json};
-use swimlet_cluster::{AGENT_SELECTOR, Fault, request_patch};
+use swimlet_kube_io::{AGENT_SELECTOR, Fault, request_patch};
 
 use crate::cluster::Cluster;
 use crate::webhooks::{self, selects};

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use indicatif::ProgressBar;
 use swimlet_api::v1;
-use swimlet_cluster::{Fault, PodSelectors, WAIT_FOR_NODE_ANNOTATION, waits_for_node};
 use swimlet_judge::DEFAULT_NODE_MARK_DELAY;
+use swimlet_kube_io::{Fault, PodSelectors, WAIT_FOR_NODE_ANNOTATION, waits_for_node};
 use swimlet_policy::NodeLivenessPolicy;
 use swimlet_policy::resolve;
 

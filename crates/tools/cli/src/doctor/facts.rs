@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::api::Api;
-use swimlet_cluster::{Access, Fault};
+use swimlet_kube_io::{Access, Fault};
 use tokio::time::sleep;
 
 use super::accounts::Accounts;

@@ -3,8 +3,8 @@
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Pod, Taint};
 use kube::api::{Api, ListParams};
-use swimlet_cluster::Fault;
 use swimlet_fence::{FENCER_LEASE, is_fencer_taint};
+use swimlet_kube_io::Fault;
 use swimlet_policy::{NodeFence, NodeLivenessPolicy};
 use tokio::time::sleep;
 

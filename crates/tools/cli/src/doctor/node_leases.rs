@@ -10,8 +10,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{Api, ListParams};
 use serde::Deserialize;
 use serde_json::Value;
-use swimlet_cluster::{Controller, Fault, LivenessSource, readable_time};
 use swimlet_judge::LEASE_DURATION_DEFAULT;
+use swimlet_kube_io::{Controller, Fault, LivenessSource, readable_time};
 
 use crate::backstop::are_mixed;
 use crate::cluster::Cluster;
@@ -107,7 +107,7 @@ impl LeaseFacts {
             are_managers_mixed: pods.as_ref().is_ok_and(|pods| are_mixed(&pods.items)),
             controller: pods
                 .ok()
-                .map(|pods| swimlet_cluster::controller_of(&pods.items)),
+                .map(|pods| swimlet_kube_io::controller_of(&pods.items)),
             kubeadm: kubeadm.transpose(),
         }
     }
@@ -212,7 +212,7 @@ fn controller(extra_args: &Value) -> Option<Controller> {
             flags.push(format!("--{name}={}", value.as_str()?));
         }
     }
-    swimlet_cluster::controller_of_arguments(&Vec::from_iter(flags.iter().map(String::as_str)))
+    swimlet_kube_io::controller_of_arguments(&Vec::from_iter(flags.iter().map(String::as_str)))
 }
 
 /// Reads the YAML document under `key`; `None` if the ConfigMap does not exist.

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{NodeAddress, Taint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Deserialize;
-use swimlet_cluster::{AGENTLESS_LABELS, DRAIN_CONDITIONS, Fault, Hold, readable_time};
+use swimlet_kube_io::{AGENTLESS_LABELS, DRAIN_CONDITIONS, Fault, Hold, readable_time};
 
 use super::fencing::is_taint_of_fencer;
 use super::node_leases::{FieldManager, written_at};

@@ -6,7 +6,7 @@ use k8s_openapi::api::admissionregistration::v1::{
     MatchCondition, RuleWithOperations, ValidatingAdmissionPolicyBindingSpec, ValidatingWebhook,
 };
 use serde::Deserialize;
-use swimlet_cluster::Fault;
+use swimlet_kube_io::Fault;
 
 use super::Check;
 use super::node_webhooks::{match_condition, sees_marks};

@@ -7,7 +7,7 @@ use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::ResourceExt;
-use swimlet_cluster::Fault;
+use swimlet_kube_io::Fault;
 
 use crate::cluster::Cluster;
 use crate::pagination;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use jiff::SignedDuration;
-use swimlet_cluster::Access;
+use swimlet_kube_io::Access;
 
 use super::brief_outages::Delays;
 use crate::aggregators::{Discovery, QUERY_TIMEOUT};

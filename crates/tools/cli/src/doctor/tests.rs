@@ -1,7 +1,7 @@
 //! Tests of the checks against constructed facts.
 
 use jiff::{SignedDuration, Timestamp};
-use swimlet_cluster::Hold;
+use swimlet_kube_io::Hold;
 
 use super::super::aggregators::{AggregatorPod, ErrorKind, LeaseInfo};
 use super::admission::{Admission, DryRun};
@@ -187,7 +187,7 @@ fn pending_pods_are_found() {
     );
     assert_only_finding("pods", Health::Unknown, &["forbidden"], |facts| {
         let message = "cannot list pods".to_owned();
-        facts.pods_pending = Some(Err(swimlet_cluster::Fault::Forbidden { message }));
+        facts.pods_pending = Some(Err(swimlet_kube_io::Fault::Forbidden { message }));
     });
 }
 

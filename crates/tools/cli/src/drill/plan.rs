@@ -4,7 +4,7 @@ use anyhow::{Context, Result, bail, ensure};
 use axum::http::Uri;
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use kube::api::{Api, ListParams};
-use swimlet_cluster::{AGENT_SELECTOR, Access};
+use swimlet_kube_io::{AGENT_SELECTOR, Access};
 
 use super::Options;
 use crate::cluster::Cluster;

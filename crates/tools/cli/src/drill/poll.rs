@@ -13,7 +13,7 @@ use futures::stream::FuturesUnordered;
 use k8s_openapi::api::core::v1::ConfigMap;
 use serde_json::Value;
 use swimlet_api::v1::history::{CONFIG_MAP, History, Incident};
-use swimlet_cluster::Fault;
+use swimlet_kube_io::Fault;
 use tokio::time::{Instant, sleep_until};
 
 use super::timeline::{Stage, Timeline};

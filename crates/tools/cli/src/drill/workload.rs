@@ -10,7 +10,7 @@ use futures::future::join_all;
 use k8s_openapi::api::core::v1::PodSpec;
 use serde::Serialize;
 use serde_json::{Value, json};
-use swimlet_cluster::{Fault, WAIT_FOR_NODE_ANNOTATION};
+use swimlet_kube_io::{Fault, WAIT_FOR_NODE_ANNOTATION};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{API_TIMEOUT, Cluster};

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use swimlet_client::{PodContext, PodFacts, Readiness, Should, Situation, decide_pod};
 use swimlet_judge::{OrderBasis, PodOrder};
+use swimlet_kube_logic::{PodContext, PodFacts, Readiness, Should, Situation, decide_pod};
 use swimlet_protocol::NodeName;
 
 use super::job::Job;

@@ -7,8 +7,8 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, ListParams};
 use swimlet_api::v1::{self, connections::Connections};
-use swimlet_cluster::{PodSelectors, WAITING_POD_DELAY};
 use swimlet_judge::{DEFAULT_NODE_MARK_DELAY, IN_TREE_GRACE};
+use swimlet_kube_io::{PodSelectors, WAITING_POD_DELAY};
 use swimlet_policy::{Defaults, Mode, NodeLivenessPolicy, Profile, resolve};
 
 use super::dns::Ttl;
@@ -97,7 +97,7 @@ impl Settings {
         }
         let managers = managers.map(|pods| pods.items).unwrap_or_default();
         let (flags, mixed) = (
-            swimlet_cluster::controller_of(&managers),
+            swimlet_kube_io::controller_of(&managers),
             backstop::are_mixed(&managers),
         );
         Self {
@@ -342,7 +342,7 @@ impl Installation {
 
     fn absent(nodes: &[Node]) -> Self {
         let gets_agent = |node: &&Node| {
-            let mut labels = swimlet_cluster::AGENTLESS_LABELS.iter();
+            let mut labels = swimlet_kube_io::AGENTLESS_LABELS.iter();
             node.is_ready() && labels.all(|(key, value)| node.metadata.label(key) != *value)
         };
         let monitored = nodes.iter().filter(gets_agent);

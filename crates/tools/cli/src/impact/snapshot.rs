@@ -14,8 +14,8 @@ use k8s_openapi::api::storage::v1::CSIDriverSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::ResourceExt;
 use serde::de::DeserializeOwned;
-use swimlet_cluster::{PodSelectors, Rollout};
 use swimlet_fence::{TAINT_EFFECT, TAINT_KEY, TAINT_VALUE};
+use swimlet_kube_io::{PodSelectors, Rollout};
 
 use super::job::Job;
 use super::workload::{
@@ -333,7 +333,7 @@ impl Snapshot {
                 .toleration(TAINT_KEY, TAINT_VALUE, TAINT_EFFECT)
                 .is_some(),
             traits,
-            is_outdated: traits.owner == swimlet_client::Owner::DaemonSet
+            is_outdated: traits.owner == swimlet_kube_logic::Owner::DaemonSet
                 && self.is_outdated(&pod.metadata),
             volumes: volumes.collect(),
             services,

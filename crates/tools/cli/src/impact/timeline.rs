@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use swimlet_api::v1::connections::CLOSED_WITHIN;
-use swimlet_cluster::{Hold, WAITING_POD_DELAY};
 use swimlet_fence::FENCER_LEASE as FENCER;
 use swimlet_judge::{ECHO_FLOOR, PROBE_PERIOD, Profile, Step, Timing, WITNESSES_MIN};
+use swimlet_kube_io::{Hold, WAITING_POD_DELAY};
 use swimlet_policy::{Method, MethodType, Mode, is_control_plane, resolve};
 
 use super::settings::{Cleaner, Installation, Settings, State};

@@ -8,8 +8,8 @@ use k8s_openapi::api::core::v1::{NodeSelector, ServiceSpec, Toleration};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use swimlet_client::{SliceKind, Traits};
-use swimlet_cluster::ServiceView;
+use swimlet_kube_io::ServiceView;
+use swimlet_kube_logic::{SliceKind, Traits};
 use swimlet_protocol::NodeName;
 
 use super::report::BlastRadius;
@@ -107,7 +107,7 @@ pub(super) struct Service {
     /// The target ports that only a pod with a port of that name serves.
     named_ports: Vec<String>,
     /// Its Ready pods, in place of its EndpointSlices; `None` if it does not follow their readiness.
-    endpoints: Option<RefCell<Arc<swimlet_client::Service>>>,
+    endpoints: Option<RefCell<Arc<swimlet_kube_logic::Service>>>,
 }
 
 /// A Service as `impact` decodes it, and as the aggregators do.
@@ -287,13 +287,13 @@ impl Service {
         }
     }
 
-    pub(super) fn endpoints(&self) -> Option<Arc<swimlet_client::Service>> {
+    pub(super) fn endpoints(&self) -> Option<Arc<swimlet_kube_logic::Service>> {
         Some(Arc::clone(&self.endpoints.as_ref()?.borrow()))
     }
 
     pub(super) fn new(ServiceObject(object, view): ServiceObject, webhooks: Vec<usize>) -> Self {
         let Object { metadata, spec, .. } = object;
-        let endpoints = swimlet_client::Service::new(&metadata.name, view.is_node_local());
+        let endpoints = swimlet_kube_logic::Service::new(&metadata.name, view.is_node_local());
         let ports = spec.ports.iter().flatten();
         let named_ports = ports.filter_map(|port| match port.target_port.as_ref()? {
             IntOrString::String(name) => Some(name.clone()),

@@ -10,7 +10,7 @@ use kube::client::Body;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde_json::Value;
-use swimlet_cluster::{client_of, proxy_to, without_login};
+use swimlet_kube_io::{client_of, proxy_to, without_login};
 
 use super::{REFRESH_TOKEN, Settings};
 
@@ -121,7 +121,7 @@ async fn send(
     let response = client_of(config)?
         .send(request)
         .await
-        .map_err(swimlet_cluster::fault_of);
+        .map_err(swimlet_kube_io::fault_of);
     let response = response.with_context(|| format!("cannot reach {url}"))?;
     let (parts, body) = response.into_parts();
     let body = axum::body::to_bytes(axum::body::Body::new(body), BODY_BYTES_MAX).await;

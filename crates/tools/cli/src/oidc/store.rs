@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use swimlet_cluster::{kubeconfig_documents, kubeconfig_user};
+use swimlet_kube_io::{kubeconfig_documents, kubeconfig_user};
 use tokio::time::sleep;
 
 use super::Settings;

@@ -8,7 +8,7 @@ use futures::future::join_all;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Node;
 use kube::Api;
-use swimlet_cluster::Fault;
+use swimlet_kube_io::Fault;
 use swimlet_protocol::NodeName;
 use tokio::time::timeout;
 

@@ -1,6 +1,6 @@
 //! The checks of what admission does to heartbeat requests: webhooks and a dry run.
 
-use swimlet_cluster::Fault;
+use swimlet_kube_io::Fault;
 
 use crate::doctor::Check;
 use crate::doctor::admission::{Admission, DryRun, Webhook};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use swimlet_api::v1;
-use swimlet_cluster::LivenessSource;
+use swimlet_kube_io::LivenessSource;
 
 use super::heartbeats::{Heartbeats, is_raised};
 use super::leases::{NO_AGGREGATOR, OBSERVES, RESTORE};

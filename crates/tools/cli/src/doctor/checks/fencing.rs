@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use kube::ResourceExt;
 use serde_json::json;
-use swimlet_cluster::DRAIN_CONDITIONS;
 use swimlet_fence::{Reason, TAINT_EFFECT, TAINT_KEY, TAINT_VALUE};
+use swimlet_kube_io::DRAIN_CONDITIONS;
 use swimlet_policy::{MethodType, NodeLivenessPolicy};
 
 use super::{Check, name_list};

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use swimlet_api::v1;
-use swimlet_cluster::{
+use swimlet_judge::{LEASE_DURATION_DEFAULT, Verdict};
+use swimlet_kube_io::{
     ECHO_OVERDUE_AFTER, FLAGS_ARE_CURRENT, LivenessSource, REPORT_OVERDUE_AFTER, tolerates,
 };
-use swimlet_judge::{LEASE_DURATION_DEFAULT, Verdict};
 
 use super::backstop::refutation;
 use super::name_list;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use swimlet_cluster::tolerates;
+use swimlet_kube_io::tolerates;
 
 use super::heartbeats::{Heartbeats, is_default, is_raised};
 use super::name_list;

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swimlet_api::v1;
-use swimlet_cluster::{LivenessSource, tolerates};
 use swimlet_judge::Verdict;
+use swimlet_kube_io::{LivenessSource, tolerates};
 
 use super::backstop::WAY_BACK;
 use super::heartbeats::{Heartbeats, Kubelet, SLOW_GRACE, SLOW_LEASE, is_default, is_raised};

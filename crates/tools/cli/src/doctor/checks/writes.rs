@@ -1,7 +1,7 @@
 //! The checks of marking: pauses, circuit breakers and holds.
 
-use swimlet_cluster::Hold;
 use swimlet_judge::Verdict;
+use swimlet_kube_io::Hold;
 
 use super::name_list;
 use crate::doctor::Check;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swimlet_cluster::LivenessSource;
+use swimlet_kube_io::LivenessSource;
 
 use super::super::node_leases::Kubeadm;
 use super::leases::{assert_check, check, configure};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::json;
-use swimlet_cluster::{Controller, FLAGS_ARE_CURRENT, LivenessSource};
+use swimlet_kube_io::{Controller, FLAGS_ARE_CURRENT, LivenessSource};
 
 use super::super::node_leases::{Kubeadm, LeaseFacts, NodeLease};
 use super::*;
