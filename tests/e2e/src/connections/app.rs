@@ -1,4 +1,4 @@
-//! One process of `tests/controlplane/rig/apps`, and its HTTP interface.
+//! One process of `tests/support/controlplane/rig/apps`, and its HTTP interface.
 
 use std::fs;
 use std::net::{IpAddr, SocketAddr};

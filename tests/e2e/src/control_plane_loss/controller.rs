@@ -1,4 +1,4 @@
-//! Pods of `tests/controlplane/rig/controller`, which watch a ConfigMap and hold a Lease.
+//! Pods of `tests/support/controlplane/rig/controller`, which watch a ConfigMap and hold a Lease.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! KEP-6371's external mode, with the controller manager and the kubelet of `tests/controlplane/kep-6371`.
+//! KEP-6371's external mode, with the controller manager and the kubelet of `tests/support/controlplane/kep-6371`.
 //! `.ci/full external` builds them. The controller manager is no pod, so swimlet cannot read its flags.
 
 use std::time::Duration;

@@ -11,7 +11,7 @@ const MARKER: &str = "<!-- The rest of this page is generated from the code. -->
 /// # Panics
 /// If the page is out of date, or has no marker line.
 pub fn check_generated(page: &str, generated: &str) {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
     let old = std::fs::read_to_string(root.join(page)).unwrap();
     let (by_hand, _) = old.split_once(MARKER).unwrap();
     let new = format!("{by_hand}{MARKER}\n{generated}");

@@ -96,8 +96,7 @@ fn controlplane_binary() -> Result<PathBuf> {
 /// The folder of a release with kubeadm: `KUBEBUILDER_ASSETS`, or else conda-forge's, which is installed
 /// if it is not there yet.
 pub(crate) fn kubeadm_release() -> Result<PathBuf> {
-    const INSTALL: &str =
-        r#"set -e; source tests/controlplane/prebuilt >&2; printf %s "$KUBEBUILDER_ASSETS""#;
+    const INSTALL: &str = r#"set -e; source tests/support/controlplane/prebuilt >&2; printf %s "$KUBEBUILDER_ASSETS""#;
     if let Some(mut kubeadm) = prebuilt("kubeadm") {
         kubeadm.pop();
         return Ok(std::path::absolute(kubeadm)?);
