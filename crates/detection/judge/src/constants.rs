@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::interface::config::Timing;
-use crate::interface::percent::Percent;
+use crate::percent::Percent;
+use crate::time::Timing;
 
 // ---- failure thresholds and verification ---------------------------------------
 

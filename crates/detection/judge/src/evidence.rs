@@ -14,7 +14,6 @@ pub(crate) mod recent_echoes;
 pub(crate) mod refutations;
 pub(crate) mod reverts;
 pub(crate) mod self_checks;
-pub(crate) mod shared_cause;
 pub(crate) mod state;
 pub(crate) mod suspicion;
 pub(crate) mod world;

@@ -5,6 +5,7 @@ mod kubelet;
 mod node_route;
 mod peers;
 mod proof;
+pub(crate) mod shared_cause;
 pub(crate) mod silence;
 mod unanswered;
 pub(crate) mod view;
@@ -26,8 +27,8 @@ use crate::interface::config::Step;
 use crate::interface::input::SeenShare;
 use crate::interface::mode::Mode;
 use crate::interface::node::ReadyStatus;
+use crate::interface::switches::Switches;
 use crate::interface::verdict::Verdict;
-use crate::rules::switches::Switches;
 use crate::time::Happened;
 
 /// What is true of one node now. It has no clock, so rules can measure only a [`crate::facts::silence::Silence`].

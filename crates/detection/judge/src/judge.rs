@@ -56,12 +56,13 @@ use crate::interface::output::{Brake, Brakes, Notice, Output};
 use crate::interface::request::{RequestStats, RequestStatus};
 use crate::interface::silences::Silences;
 use crate::interface::standing::{Standing, Stats};
+use crate::interface::switches::Switches;
 use crate::interface::verdict::Verdict;
+use crate::interface::wait::Wait;
 use crate::interface::waiting_pods::WaitingPods;
 use crate::judge::api_hosts::ApiHosts;
 use crate::judge::scheduler::Scheduler;
-use crate::rules::switches::Switches;
-use crate::rules::waits::{self, Wait};
+use crate::rules::waits;
 
 /// The state machine that turns evidence about nodes into decisions; see the crate documentation.
 ///

@@ -56,6 +56,7 @@ mod evidence;
 mod facts;
 mod interface;
 mod judge;
+mod percent;
 mod rules;
 mod time;
 
@@ -69,7 +70,7 @@ pub use constants::{
 pub use constants::{DEFAULT_NODE_MARK_DELAY, SPARED_FOR};
 pub use evidence::self_checks::ProofStatus;
 pub use interface::account::{Account, Awaits, Cause, Done, Health, Missing};
-pub use interface::config::{Config, Percent, Profile, Step, Timing};
+pub use interface::config::{Config, Profile, Step};
 pub use interface::evidence::{Evidence, Weakness, Witness};
 pub use interface::explain::Explanation;
 pub use interface::explain::{Accusation, Found, OwnWord, Word};
@@ -90,13 +91,15 @@ pub use interface::request::{
 };
 pub use interface::silences::Silences;
 pub use interface::standing::{Standing, Stats};
+#[cfg(feature = "test-hooks")]
+pub use interface::switches::{Off, Switches};
 pub use interface::table::{Agent, Heartbeats, Port};
 pub use interface::verdict::{Rule, Verdict};
+pub use interface::wait::Wait;
 pub use interface::waiting_pods::{WAITING_POD_DELAY, WaitingPod, WaitingPods};
 pub use judge::Judge;
-#[cfg(feature = "test-hooks")]
-pub use rules::switches::{Off, Switches};
-pub use rules::waits::Wait;
+pub use percent::Percent;
+pub use time::Timing;
 
 #[cfg(test)]
 mod tests;

@@ -8,19 +8,19 @@
 //! still runs 15 minutes later.
 
 pub(crate) mod holds;
-pub(crate) mod switches;
 pub(crate) mod waits;
 
-use self::waits::{Silent, Wait};
+use self::waits::Silent;
 use crate::constants::{AGENT_MISSING_AFTER, HANG_THRESHOLD, IN_TREE_GRACE, RENEWAL_SEEN_WITHIN};
 use crate::evidence::state::CutOff;
 use crate::evidence::suspicion::Extent;
 use crate::facts::silence::Silence;
 use crate::facts::{Facts, HangMark, MissingProof, PodRequest, Reachability};
 use crate::interface::evidence::Weakness;
+use crate::interface::switches::Off;
 use crate::interface::table::{Agent, Port};
 use crate::interface::verdict::{Rule, Verdict};
-use crate::rules::switches::Off;
+use crate::interface::wait::Wait;
 
 /// The result of the rules for one node. Nothing changes it afterwards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

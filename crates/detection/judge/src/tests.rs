@@ -11,9 +11,10 @@ use crate::facts::silence::Silence;
 use crate::facts::{
     Facts, HangMark, Kubelet, MissingProof, Peers, PodEcho, PodRequest, Reachability, Unanswered,
 };
+use crate::interface::switches::Switches;
 use crate::interface::table::{Agent, Heartbeats, Port};
-use crate::rules::switches::Switches;
-use crate::rules::waits::{Silent, Wait};
+use crate::interface::wait::Wait;
+use crate::rules::waits::Silent;
 use crate::{
     AgentPod, AnswerSeen, LeaseRead, NodeRef, NodeRoute, NodeSeen, Profile, ReadyCondition,
     ReadyStatus, Verdict,

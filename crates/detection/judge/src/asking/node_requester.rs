@@ -20,8 +20,9 @@ use crate::facts::view::View;
 use crate::interface::node::NodeRef;
 use crate::interface::outbox::Outbox;
 use crate::interface::output::Output;
-use crate::rules::switches::Off;
-use crate::rules::waits::{self, Wait};
+use crate::interface::switches::Off;
+use crate::interface::wait::Wait;
+use crate::rules::waits;
 use crate::time::Happened;
 
 #[derive(Clone, Debug, Default)]

@@ -19,7 +19,7 @@ use crate::interface::outbox::Outbox;
 use crate::interface::output::Output;
 use crate::interface::request::{AgentPod, RequestStats};
 use crate::interface::verdict::{Rule, Verdict};
-use crate::rules::waits::Wait;
+use crate::interface::wait::Wait;
 use crate::time::Happened;
 
 #[derive(Clone, Debug)]

@@ -28,7 +28,7 @@ use crate::interface::node::{Lifecycle, NodeSeen, Plan, ReadyCondition, ReadySta
 use crate::interface::pods::PodOrder;
 use crate::interface::policy::{Policy, Pool};
 use crate::interface::verdict::{Rule, Verdict};
-use crate::rules::waits::Wait;
+use crate::interface::wait::Wait;
 use crate::time::{Happened, latest};
 
 /// The state of one Node object. A Node that is re-created with a new UID starts from scratch.

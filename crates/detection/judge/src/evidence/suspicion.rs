@@ -10,8 +10,8 @@ use crate::constants::{
     HEALTH_COUNTED_MAX, OBSERVERS_MAX, QUORUM_CHECK_EVERY, ROUNDS_KEPT, ROUNDS_MIN,
 };
 use crate::interface::input::AnswerSeen;
+use crate::interface::switches::Switches;
 use crate::interface::table::Port;
-use crate::rules::switches::Switches;
 use crate::time::Happened;
 
 /// The maximum number of verifiers remembered per case: all observers, accusers and aggregators,

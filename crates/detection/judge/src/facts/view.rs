@@ -11,7 +11,7 @@ use crate::evidence::suspicion::Suspicion;
 use crate::evidence::world::{Census, World};
 use crate::facts::silence::Silence;
 use crate::interface::mode::Mode;
-use crate::rules::switches::Switches;
+use crate::interface::switches::Switches;
 use crate::time::Happened;
 
 /// Everything besides a node's own evidence that its facts depend on.

@@ -6,7 +6,7 @@ use swimlet_protocol::Moment;
 
 use crate::interface::node::Plan;
 use crate::interface::verdict::{Rule, Verdict};
-use crate::rules::waits::Wait;
+use crate::interface::wait::Wait;
 
 /// What is wrong with a node, what has been done about it, and what comes next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use swimlet_protocol::MemberKey;
 
 use crate::constants;
-pub use crate::interface::percent::Percent;
+use crate::time::Timing;
 
 /// The configuration of a [`crate::Judge`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,19 +48,6 @@ pub enum Step {
     Replicas,
     /// Its Node becomes `Ready=Unknown`, which only its kubelet can undo.
     Node,
-}
-
-/// The waits of one [`Step`]. They are the same at every node mark delay.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Timing {
-    /// The failure threshold: how long a node must be silent, measured from the earliest unanswered probe
-    /// that two hosts confirm.
-    pub threshold: Duration,
-    /// The minimum time between the two Lease reads that a decision compares.
-    pub lease_window: Duration,
-    /// How long a leader waits after its election, a stall, an API outage or a loss of quorum. A whole
-    /// detection fits into it: a probe period, the threshold and two rounds of verification.
-    pub settling: Duration,
 }
 
 /// The error for an unknown profile name.

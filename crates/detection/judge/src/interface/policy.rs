@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::constants::DEFAULT_NODE_MARK_DELAY;
-use crate::interface::config::{Percent, Profile};
+use crate::interface::config::Profile;
 use crate::interface::mode::Mode;
+use crate::percent::Percent;
 
 /// The settings that apply to one node, after selectors and defaults have been resolved.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -15,9 +15,9 @@ use crate::interface::config::Step;
 use crate::interface::explain::Found;
 use crate::interface::table::{Agent, Heartbeats, Port};
 use crate::interface::verdict::{Rule, Verdict};
+use crate::interface::wait::Wait;
 use crate::rules::Ruling;
 use crate::rules::holds::{self, ChanceToObject};
-use crate::rules::waits::Wait;
 
 /// A host falls silent within this time of its agent's exit: systemd waits so long for a service to stop.
 const SHUTDOWN_TAKES: Duration = Duration::from_secs(90);

@@ -7,7 +7,7 @@ use swimlet_protocol::MemberKey;
 use super::Judge;
 use crate::constants::REPORT_INTERVAL;
 use crate::evidence::self_checks::ProofCheck;
-use crate::evidence::shared_cause::Count;
+use crate::facts::shared_cause::Count;
 use crate::interface::output::Output;
 
 impl Judge {

@@ -6,7 +6,7 @@ use super::Judge;
 use crate::asking::node_requester;
 use crate::interface::node::NodeRef;
 use crate::interface::request::{RequestStatus, Routes};
-use crate::rules::waits::Wait;
+use crate::interface::wait::Wait;
 
 impl Judge {
     pub(super) fn on_node_request_end(&mut self, node: &NodeRef, is_stored: bool) {

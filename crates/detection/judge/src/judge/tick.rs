@@ -18,7 +18,7 @@ use crate::evidence::suspicion::{Extent, Suspicion};
 use crate::facts::view::{Awaited, View};
 use crate::interface::output::{Notice, Output};
 use crate::interface::verdict::Verdict;
-use crate::rules::waits::Wait;
+use crate::interface::wait::Wait;
 use crate::time::Happened;
 
 impl Judge {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::waits::{Silent, Wait};
+use super::waits::Silent;
 use super::{Basis, Ruling, announced_shutdown, dead_kubelet_port, no_proof_of_life, silent_host};
 use crate::constants::{IN_TREE_GRACE, PROBE_PERIOD, SHARED_CAUSE_HOLD_MAX};
 use crate::evidence::suspicion::Extent;
@@ -11,8 +11,9 @@ use crate::facts::silence::Silence;
 use crate::facts::{
     Disruptions, Expiry, Facts, HangMark, Limits, MissingProof, PodEcho, PodRequest,
 };
+use crate::interface::switches::Off;
 use crate::interface::verdict::{Rule, Verdict};
-use crate::rules::switches::Off;
+use crate::interface::wait::Wait;
 
 /// Whether a kubelet could have refuted its node's witnesses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,7 +1,8 @@
 use super::*;
 use crate::evidence::echo::Echo;
 use crate::facts::tests::Scene;
-use crate::rules::waits::{self, Silent, Wait};
+use crate::interface::wait::Wait;
+use crate::rules::waits::{self, Silent};
 use crate::tests::{SILENCE, at, each_causes, each_prevents, secs};
 use crate::{ApiHealth, LeaseRead};
 

@@ -10,7 +10,7 @@ use crate::evidence::world::is_many;
 use crate::facts::MissingProof;
 use crate::facts::view::{Awaited, View};
 use crate::interface::verdict::Verdict;
-use crate::rules::waits::Wait;
+use crate::interface::wait::Wait;
 
 /// The counts of one tick.
 #[derive(Debug, Default)]
