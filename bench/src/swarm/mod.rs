@@ -22,13 +22,13 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use swimlet_judge::{Profile, Step, Verdict};
 use swimlet_mesh::{Commons, Event as MeshEvent};
+use swimlet_peer_host::MEMBERS;
 use swimlet_protocol::{MemberKey, MemberState, Role, Zone};
 use swimlet_transport::{Stats as TransportStats, Transport};
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
-use crate::hosts::MEMBERS;
 use apart::Apart;
 use api::ApiSide;
 use node::{Node, chosen};

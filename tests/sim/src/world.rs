@@ -40,9 +40,8 @@ use crate::machines::Machines;
 use crate::port;
 use crate::process::{Process, Processes};
 use crate::record::{FaultId, MemberId, Record};
-use crate::scenario::Setting;
 use crate::settings::Settings;
-use swimlet_scenario::{Fault, Network, Span, Topology, TopologyError};
+use swimlet_scenario::{Fault, Network, Setting, Span, Topology, TopologyError};
 
 /// The initial time of a world's clock. It is above zero so that ages can be subtracted from it.
 const BEGIN: Moment = Moment::from_micros(1_000_000);

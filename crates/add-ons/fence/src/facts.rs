@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::{Circumstances, Health, Host, Phase, Reason};
+use crate::{Circumstances, Fence, Health, Host, Phase, Reason, Record};
 
 /// The state of one node and its surroundings. The caller reads all of it after `readings`, so
 /// that a sign of life is always newer than the proof that it refutes.
@@ -233,4 +233,43 @@ pub enum Power {
     On,
     /// The device failed, or belongs to another machine.
     Unknown,
+}
+
+impl Facts {
+    /// Removes the symptoms that have had their repair, and forgets onsets that have ended. Call it
+    /// before [`Memory::recall_repair`](crate::Memory::recall_repair).
+    pub fn drop_repaired_symptoms(&mut self) {
+        let (repaired, symptoms) = (
+            &mut self.circumstances.record.repaired_onsets,
+            &mut self.health.symptoms,
+        );
+        // Without a policy, no condition is read.
+        if self.policy.is_ok() {
+            repaired.retain(|onset| symptoms.iter().any(|symptom| symptom.onset == *onset));
+        }
+        symptoms.retain(|symptom| !repaired.contains(&symptom.onset));
+    }
+
+    /// Returns the record to store when `next` replaces the `stored` fence.
+    #[must_use]
+    pub fn record_for(&self, stored: Option<&Fence>, next: &Fence) -> Record {
+        let mut repaired_onsets = self.circumstances.record.repaired_onsets.clone();
+        let was_powering_off =
+            |fence: &Fence| fence.is_repairing() && fence.phase == Phase::PoweringOff;
+        // A repair whose command had no effect may be tried again.
+        let may_have_lost_power = !next.is_repairing()
+            || self.node.boot_id != next.boot_id
+            || next.reason == Reason::Unfenced;
+        if stored.is_some_and(was_powering_off) && may_have_lost_power {
+            // `Ready=Unknown` is never recorded as repaired, because it cannot be stale. A dead kubelet also
+            // looks silent while only the leader fails to answer.
+            let repaired = (self.health.symptoms.iter())
+                .filter(|symptom| symptom.condition != "Ready=Unknown");
+            repaired_onsets.extend(repaired.map(|symptom| symptom.onset.clone()));
+        }
+        Record {
+            planned: self.circumstances.is_planned(stored, next),
+            repaired_onsets,
+        }
+    }
 }

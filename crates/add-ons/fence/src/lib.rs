@@ -50,6 +50,7 @@ mod memory;
 mod names;
 mod proof;
 mod reason;
+mod symptom_timers;
 
 pub use circumstances::{Circumstances, Record};
 pub use decide::early::{Early, Preview, awaits_mark};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::health::SymptomTimers;
 use crate::proof::ReadingHistory;
+use crate::symptom_timers::SymptomTimers;
 use crate::{Action, Device, Doubt, Evidence, Facts, Fence, OFF_MUST_LAST, Phase, Power, Readings};
 
 /// How often a waiting fence reads the power, within [`FREQUENT_READS_FOR`] of the episode's start or

@@ -113,7 +113,7 @@ impl<'a> Accounts<'a> {
         }
         Dated {
             account,
-            since: Some(Since::Stored(unix(incident.began_ms))),
+            since: Some(Since::Stored(crate::units::unix(incident.began_ms))),
             cost: incident.cost.clone().map(Box::new),
             has_marked_pod: incident.pods_left_ms.is_some(),
         }
@@ -194,10 +194,6 @@ fn cause(incident: &Incident) -> Option<Cause> {
 pub(crate) fn verdict(incident: &Incident) -> Option<Verdict> {
     let own = (Verdict::WRITTEN.into_iter()).find(|verdict| verdict.as_str() == incident.verdict);
     own.or_else(|| cause(incident).map(Cause::verdict))
-}
-
-pub(crate) fn unix(ms: u64) -> Timestamp {
-    Timestamp::from_millisecond(ms.try_into().unwrap_or(i64::MAX)).unwrap_or(Timestamp::MAX)
 }
 
 pub(crate) const fn marked(done: Done) -> Marked {

@@ -14,7 +14,7 @@ use super::accounts::Accounts;
 use super::history::{Entry, History};
 use super::proof_view;
 use super::units::ms;
-use super::view::standing;
+use super::view::{ready_status, standing};
 use crate::request_view;
 use swimlet_api::v1;
 
@@ -45,7 +45,7 @@ pub(super) fn report(accounts: Accounts<'_>, history: &History, name: &NodeName)
         changed_by,
         zone: explanation.seen.zone.to_string(),
         ready: explanation.seen.ready.as_ref().map(|ready| v1::Ready {
-            status: status(ready.status).to_owned(),
+            status: ready_status(ready.status).to_owned(),
             reason: ready.reason.clone(),
         }),
         found: explanation.found.as_ref().map(found),
@@ -423,15 +423,6 @@ fn past(entry: &Entry, now: Moment) -> v1::Past {
         outcome: entry
             .outcome
             .map(|outcome| describe_outcome(outcome).to_owned()),
-    }
-}
-
-/// Returns the status as the Kubernetes API spells it.
-pub(super) const fn status(status: ReadyStatus) -> &'static str {
-    match status {
-        ReadyStatus::True => "True",
-        ReadyStatus::False => "False",
-        ReadyStatus::Unknown => "Unknown",
     }
 }
 

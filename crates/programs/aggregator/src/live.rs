@@ -15,10 +15,10 @@ use swimlet_protocol::{Moment, NodeName};
 use tokio::sync::{Mutex, Semaphore, mpsc};
 use tokio::time::sleep;
 
-use super::explain;
 use super::query::{self, JudgeQuery};
 use super::sample::{NodeState, Sample};
 use super::units::ms;
+use super::view;
 use swimlet_api::v1::live::{Cell, Episode, Head, Live, Update};
 
 /// A verdict reaches every page within a second. A sample takes milliseconds at 20,000 nodes.
@@ -193,7 +193,7 @@ impl State {
                 words.intern(node_state.zone.as_str()),
                 words.intern(node_state.verdict.as_str()),
                 words.intern(node_state.rule.as_str()),
-                words.intern(node_state.ready.map_or("", explain::status)),
+                words.intern(node_state.ready.map_or("", view::ready_status)),
                 node_state.suspected,
                 ms(now.since(node_state.since)),
             )

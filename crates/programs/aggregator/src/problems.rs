@@ -169,7 +169,7 @@ impl Problems {
         }
         if account.health == Health::Up || !(incident.open || account.health == Health::Down) {
             let verdict = accounts::verdict(incident).unwrap_or(standing.verdict);
-            let began = accounts::unix(incident.began_ms);
+            let began = crate::units::unix(incident.began_ms);
             self.problems
                 .push((began, name.clone(), [verdict.as_str(), "recovered"]));
             self.failures.extend((!incident.planned).then_some(began));

@@ -176,7 +176,7 @@ pub(super) fn standing(accounts: Accounts<'_>, standing: Standing) -> v1::Standi
     }
     v1::Standing {
         ready: ready
-            .map_or("", |ready| crate::explain::status(ready.status))
+            .map_or("", |ready| ready_status(ready.status))
             .to_owned(),
         account: accounts.report(&standing),
         keep_lease: proof_view::needs_lease(standing.verdict, proof, request),
@@ -429,6 +429,15 @@ pub(crate) fn count(notice: &Notice) {
         Notice::Pause { .. } => "pause",
     };
     metrics::counter!(catalogue::NOTICES, "kind" => kind).increment(1);
+}
+
+/// Returns the status as the Kubernetes API spells it.
+pub(super) const fn ready_status(status: ReadyStatus) -> &'static str {
+    match status {
+        ReadyStatus::True => "True",
+        ReadyStatus::False => "False",
+        ReadyStatus::Unknown => "Unknown",
+    }
 }
 
 #[cfg(test)]

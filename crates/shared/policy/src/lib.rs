@@ -18,6 +18,7 @@ mod fence;
 mod fencing;
 mod http;
 mod limit;
+mod mode;
 mod policy;
 mod proxmox;
 mod repair;
@@ -35,9 +36,8 @@ pub use http::{
     Http, HttpAuthentication, HttpCommand, HttpMethod, HttpSetting, HttpStatus, HttpTarget,
 };
 pub use limit::Limit;
-pub use policy::{
-    Mode, NodeLivenessPolicy, NodeLivenessPolicySpec, NodeLivenessPolicyStatus, Profile,
-};
+pub use mode::Mode;
+pub use policy::{NodeLivenessPolicy, NodeLivenessPolicySpec, NodeLivenessPolicyStatus, Profile};
 pub use proxmox::{Proxmox, ProxmoxTarget};
 pub use repair::{NodeDeletion, RepairStatus, UnhealthyCondition};
 pub use resolve::{Defaults, Resolved, resolve};

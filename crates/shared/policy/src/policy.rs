@@ -4,7 +4,7 @@ use kube::CustomResource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Condition, Fencing, FencingStatus, LabelSelector, Limit};
+use crate::{Condition, Fencing, FencingStatus, LabelSelector, Limit, Mode};
 
 /// How swimlet treats the failed nodes of one pool.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, CustomResource)]
@@ -66,16 +66,6 @@ pub struct NodeLivenessPolicySpec {
     /// Needs the fencer. If unset, the pool is never fenced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fencing: Option<Fencing>,
-}
-
-/// Whether swimlet acts or only reports.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
-pub enum Mode {
-    /// Change nothing, and report what would be done.
-    #[default]
-    Observe,
-    /// Act.
-    Enforce,
 }
 
 /// A detection profile. Profiles are ordered from the least to the most cautious.

@@ -13,7 +13,7 @@ use swimlet_transport::Transport;
 use tokio_util::sync::CancellationToken;
 
 use crate::loopback::{AGGREGATORS, Loopback, NAMESPACE, Place};
-use crate::scenario::Scenario;
+use crate::scenario_name::Scenario;
 use crate::{AgentPods, create_replicas};
 use swimlet_agent as agent;
 use swimlet_aggregator::{self as aggregator, Aggregator};

@@ -17,11 +17,12 @@ mod replicas;
 mod run;
 mod runner;
 mod scenario;
+mod scenario_name;
 mod snapshot;
 
 use clap::{Arg, ArgMatches, Command, value_parser};
 
-use scenario::Scenario;
+use scenario_name::Scenario;
 use swimlet_process::switch_flag;
 
 pub use agent_pods::AgentPods;

@@ -15,6 +15,7 @@ use super::incident::Incident;
 use super::outcome::Outcome;
 use super::printer::{format_names, format_seconds};
 use super::runner::Runner;
+use super::scenario_name::Scenario;
 use super::snapshot;
 
 /// The timeout for each step of a mark. It covers missed heartbeats, and the node mark delay.
@@ -32,21 +33,6 @@ const FLAP_GAP: Duration = Duration::from_secs(2);
 const MARKED_OUTAGES: u32 = DAMPING_FROM + 1;
 /// The number of outages between those and the permanent one.
 const FLAPS: u32 = 2;
-
-/// The value of `--scenario`. The variants' comments are its help text.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Scenario {
-    /// One of three zones loses power
-    ZoneLoss,
-    /// The leader's zone is partitioned from the others; all nodes still reach the API server
-    Partition,
-    /// A firewall rule blocks the mesh port on most nodes
-    BadFirewall,
-    /// A node goes down and recovers several times, then stays down
-    Flapping,
-    /// A node with a StatefulSet's pod and volume is cut off; the fencer powers it off and releases the pod
-    Failover,
-}
 
 impl Scenario {
     /// Its name on the command line.

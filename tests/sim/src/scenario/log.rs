@@ -7,11 +7,10 @@ use swimlet_judge::{Notice, Verdict};
 use swimlet_protocol::{Moment, NodeName};
 
 use super::outcome::{Summary, WriteSeen};
-use super::replicas::Absences;
+use super::replicas::{Absences, since};
 use super::{Of, Scenario};
 use crate::record::{MemberId, NodeId};
 use crate::world::World;
-use swimlet_scenario::Span;
 
 /// Everything about a run that expectations are checked against.
 #[derive(Debug, Default)]
@@ -126,9 +125,4 @@ pub(super) const fn subject(notice: &Notice) -> Option<&NodeName> {
         | Notice::TakenBack { node } => Some(node),
         _ => None,
     }
-}
-
-/// The time from `began` to `at`, or zero if `at` is earlier.
-pub(super) fn since(began: Moment, at: Moment) -> Span {
-    Span::from_micros(at.as_micros().saturating_sub(began.as_micros()))
 }

@@ -6,7 +6,6 @@ use serde::Serialize;
 use swimlet_protocol::Moment;
 use swimlet_scenario::Span;
 
-use super::log::since;
 use crate::api::REPLICAS;
 use crate::record::{NodeId, PodChange, Record, What, Writer};
 
@@ -89,4 +88,9 @@ impl Absences {
             _ => None,
         }
     }
+}
+
+/// The time from `began` to `at`, or zero if `at` is earlier.
+pub(super) fn since(began: Moment, at: Moment) -> Span {
+    Span::from_micros(at.as_micros().saturating_sub(began.as_micros()))
 }

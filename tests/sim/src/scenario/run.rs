@@ -8,8 +8,9 @@ use swimlet_checker::Bounds;
 use swimlet_judge::{ReadyStatus, Verdict};
 use swimlet_protocol::{MemberState, Moment};
 
-use super::log::{Hit, Log, since};
+use super::log::{Hit, Log};
 use super::outcome::{Failure, Outcome};
+use super::replicas::since;
 use super::{Expect, Of, Scenario, ScenarioFile, verify};
 use crate::invariants::{Facts, INNOCENT_FOR, Invariants, is_host_healthy};
 use crate::record::{FaultId, MemberId, NodeId, Reach, Record, What};

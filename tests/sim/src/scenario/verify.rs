@@ -7,8 +7,9 @@ use std::collections::BTreeSet;
 use swimlet_judge::Verdict;
 use swimlet_protocol::Moment;
 
-use super::log::{Log, since, subject};
+use super::log::{Log, subject};
 use super::outcome::Failure;
+use super::replicas::since;
 use super::{Expect, NoticeKind, Of, Scenario, VerdictName};
 use crate::record::{MemberId, NodeId};
 use crate::world::World;

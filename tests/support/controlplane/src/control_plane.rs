@@ -306,9 +306,3 @@ impl Drop for ControlPlane {
         self.workdir.clean();
     }
 }
-
-pub(crate) fn flag(name: &str, path: &Path) -> std::ffi::OsString {
-    let mut flag = std::ffi::OsString::from(format!("--{name}="));
-    flag.push(path);
-    flag
-}

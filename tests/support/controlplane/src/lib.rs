@@ -25,6 +25,7 @@ mod go;
 mod host;
 mod http;
 mod image;
+mod iproute;
 mod machine;
 mod netns;
 mod node;

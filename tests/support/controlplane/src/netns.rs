@@ -4,18 +4,15 @@ use std::fs;
 use std::io::Write;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use anyhow::{Context, Result, bail};
-use rustix::process::Signal;
 
-use crate::process::{append, run, send};
+use crate::iproute::{files_of, ip, remove_namespace};
+use crate::process::{append, run};
 use crate::workdir::{Workdir, machine_lock};
 
-/// Where `ip netns exec` looks for a namespace's own `hosts` and `resolv.conf`.
-pub(crate) const FILES: &str = "/etc/netns";
 /// The bridge in the control plane's namespace.
 const BRIDGE: &str = "br0";
 /// The host number of the control plane.
@@ -148,7 +145,7 @@ impl Leg {
         let cable = self.cable.as_ref().context("the switch has no cable")?;
         let (bridge, port) = (&cable.bridge_namespace, &cable.port);
         let _ = ip(&format!("-n {bridge} link del {port}"));
-        remove(namespace);
+        remove_namespace(namespace);
         add(namespace, name, Some(*address))?;
         let [a, b, c, number] = address.octets();
         let mac = format!("02:00:00:00:01:{number:02x}");
@@ -265,24 +262,6 @@ fn feed(namespace: &str, command: &[&str], script: &str) -> Result<()> {
     Ok(())
 }
 
-/// Removes an interface. Removing its peer's namespace would do that too, but only some time later.
-pub(crate) fn remove_link(name: &str) {
-    let _ = ip(&format!("link del {name}"));
-}
-
-/// Kills what runs in the namespace and removes it. Best effort: it may be gone.
-pub(crate) fn remove(namespace: &str) {
-    if let Ok(pids) = ip(&format!("netns pids {namespace}")) {
-        // A thread of the test may be in there, too: see `Host::in_network`.
-        let pids = pids.split_whitespace().filter_map(|pid| pid.parse().ok());
-        for pid in pids.filter(|pid| *pid != std::process::id()) {
-            let _ = send(pid, Signal::KILL);
-        }
-    }
-    let _ = ip(&format!("netns del {namespace}"));
-    let _ = fs::remove_dir_all(files_of(namespace));
-}
-
 fn add(namespace: &str, name: &str, address: Option<Ipv4Addr>) -> Result<()> {
     let files = files_of(namespace);
     fs::create_dir_all(&files).with_context(|| format!("cannot create {}", files.display()))?;
@@ -301,24 +280,12 @@ fn add(namespace: &str, name: &str, address: Option<Ipv4Addr>) -> Result<()> {
     Ok(())
 }
 
-fn files_of(namespace: &str) -> PathBuf {
-    Path::new(FILES).join(namespace)
-}
-
 fn ensure_root() -> Result<()> {
     let user = fs::metadata("/proc/self").context("cannot read /proc/self")?;
     if user.uid() != 0 {
         bail!("network namespaces need root: run `tests/run` as root");
     }
     Ok(())
-}
-
-/// Runs `ip` with `arguments`, none of which holds a space.
-fn ip(arguments: &str) -> Result<String> {
-    run(
-        Command::new("ip").args(arguments.split_whitespace()),
-        "iproute2",
-    )
 }
 
 /// A 10.x.y.0/24, x in 64..128, that no route of this namespace touches. The

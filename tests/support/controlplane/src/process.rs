@@ -314,3 +314,10 @@ pub(crate) fn enter_namespace(_: &File) -> io::Result<()> {
 #[cfg(test)]
 #[cfg(target_os = "linux")]
 mod tests;
+
+/// Returns the argument `--name=path`.
+pub(crate) fn flag(name: &str, path: &Path) -> std::ffi::OsString {
+    let mut flag = std::ffi::OsString::from(format!("--{name}="));
+    flag.push(path);
+    flag
+}

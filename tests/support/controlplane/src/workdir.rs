@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use swimlet_protocol::lock;
 
 use crate::process::{ProcessId, send};
-use crate::{cgroup, netns};
+use crate::{cgroup, iproute};
 
 /// How many folders of failed tests are kept for reading; older ones are deleted.
 const FAILED_KEPT: usize = 8;
@@ -167,10 +167,10 @@ impl Drop for Workdir {
 impl Traces {
     fn remove_namespaces(&self) {
         for name in &self.links {
-            netns::remove_link(name);
+            iproute::remove_link(name);
         }
         for name in &self.namespaces {
-            netns::remove(name);
+            iproute::remove_namespace(name);
         }
         for directory in &self.cgroups {
             cgroup::remove(directory);
@@ -233,7 +233,7 @@ pub fn remove_abandoned() {
     if let Ok(_lock) = machine_lock() {
         sweep(&rigs_dir());
         // It goes only if it is empty.
-        let _ = fs::remove_dir(netns::FILES);
+        let _ = fs::remove_dir(iproute::FILES);
     }
 }
 

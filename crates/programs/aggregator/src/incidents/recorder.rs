@@ -242,7 +242,7 @@ impl Recorder {
         due.sort_by_key(|(_, track)| track.cost.read_at);
         let failure = |(node, track): (&NodeRef, &Track)| Failure {
             node: node.clone(),
-            began: crate::accounts::unix(track.incident.began_ms),
+            began: crate::units::unix(track.incident.began_ms),
             was_draining: track.cost.was_draining,
         };
         let due = Vec::from_iter(due.into_iter().take(most).map(failure));

@@ -4,8 +4,8 @@ use swimlet_scenario::{Of, Span};
 
 use super::Verifier;
 use crate::record::{NodeId, Writer};
-use crate::scenario::log::since;
 use crate::scenario::replicas::Absence;
+use crate::scenario::replicas::since;
 
 impl<'a> Verifier<'a> {
     /// The absences of the node's replicas that swimlet began, from the start of the selected faults.

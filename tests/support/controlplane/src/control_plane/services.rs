@@ -11,10 +11,11 @@ use k8s_openapi::api::core::v1::Namespace;
 use kube::api::Api;
 use swimlet_protocol::lock;
 
-use super::{ControlPlane, flag};
+use super::ControlPlane;
 use crate::audit;
 use crate::binary::Component;
 use crate::host::Host;
+use crate::process::flag;
 use crate::process::{Process, append};
 use crate::wait::eventually;
 

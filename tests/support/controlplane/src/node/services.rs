@@ -9,10 +9,10 @@ use serde_json::{Value, json};
 
 use super::{Node, NodeSpec, ProxyMode};
 use crate::binary::{Component, kubelet_minor_version};
-use crate::control_plane::flag;
 use crate::host::Host;
 use crate::image::BUSYBOX_IMAGE;
 use crate::netns::{POD_NETWORK, POD_NETWORK_V6, address_v6, pod_subnet, pod_subnet_v6};
+use crate::process::flag;
 use crate::process::{append, run};
 
 /// The address of the cluster's DNS Service.

@@ -34,7 +34,10 @@ fn hung(power: Power) -> Facts {
 #[test]
 fn a_marked_nodes_symptom_is_timed_from_the_end_of_its_shared_cause() {
     for (host, overdue) in [(Host::KubeletDown, true), (Host::SharedCause, false)] {
-        let (mut timers, mut facts) = (crate::health::SymptomTimers::default(), hung(Power::On));
+        let (mut timers, mut facts) = (
+            crate::symptom_timers::SymptomTimers::default(),
+            hung(Power::On),
+        );
         facts.node.ready = Ready::Unknown;
         for second in 0..=100 {
             facts.leader.as_mut().unwrap().host =

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use kube::api::{ListParams, VersionMatch};
 use serde::de::DeserializeOwned;
-use swimlet_kube_logic::NAMESPACES_AT_ONCE;
 use swimlet_protocol::lock;
 use tokio::time::Instant;
 
@@ -20,9 +19,6 @@ const SERVICES_PER_PAGE: u32 = 250;
 const SLICES_PER_PAGE: u32 = 20;
 /// The Services whose slices one list selects. Most have one slice, so one page usually has them all.
 pub(crate) const SERVICES_PER_LIST: usize = 20;
-/// The concurrent lists of Services and slices, for all nodes together. Each takes up to 3 MB while
-/// its page is decoded, and several seats of the API server.
-pub(super) const LISTS_AT_ONCE: usize = NAMESPACES_AT_ONCE;
 /// How long a consistent list's resourceVersion is reused, from the start of that list. It waits up to half of that
 /// for the API server to confirm its watch cache, which happens at most every 100 ms.
 const REUSED_FOR: Duration = Duration::from_millis(200);

@@ -2,15 +2,18 @@
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use swimlet_kube_logic::PodController;
+use swimlet_kube_logic::{NAMESPACES_AT_ONCE, PodController};
 use swimlet_protocol::{Moment, lock};
 use tokio::sync::{Notify, Semaphore};
 
 use super::changes::Changes;
-use super::lists::LISTS_AT_ONCE;
 use crate::tasks::clock::Clock;
 use crate::watches::store::{Change, NodeStore};
 use crate::writes::endpoint_queue::EndpointQueue;
+
+/// The concurrent lists of Services and slices, for all nodes together. Each takes up to 3 MB while
+/// its page is decoded, and several seats of the API server.
+const LISTS_AT_ONCE: usize = NAMESPACES_AT_ONCE;
 
 /// What the pod controller's task shares with the endpoint marker and the handle.
 pub(crate) struct SharedController {

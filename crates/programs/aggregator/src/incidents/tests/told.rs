@@ -7,7 +7,7 @@ use swimlet_judge::{Config, Input, Judge, Mode, Plan, ReadyStatus};
 use swimlet_protocol::MemberKey;
 
 use super::*;
-use crate::accounts::{self, Accounts};
+use crate::accounts::Accounts;
 use crate::episodes;
 use crate::problems::Problems;
 use crate::suspect::tests::explained;
@@ -36,7 +36,7 @@ fn judge_with(change: fn(&mut swimlet_judge::NodeSeen)) -> Judge {
 
 impl World {
     fn accounts<'a>(&'a self, judge: &'a Judge) -> Accounts<'a> {
-        let wall = accounts::unix(self.wall_ms);
+        let wall = crate::units::unix(self.wall_ms);
         Accounts {
             wall,
             ..Accounts::new(judge, &self.recorder, self.now())
@@ -56,7 +56,7 @@ impl World {
     }
 
     fn seconds_ago(&self, seconds: u64) -> Timestamp {
-        accounts::unix(self.wall_ms - seconds * 1_000)
+        crate::units::unix(self.wall_ms - seconds * 1_000)
     }
 }
 

@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 
 use swimlet_api::v1;
-use swimlet_kube_io::LivenessSource;
 
-use super::heartbeats::{Heartbeats, is_raised};
+use super::heartbeats::{Heartbeats, is_raised, refutation};
 use super::leases::{NO_AGGREGATOR, OBSERVES, RESTORE};
 use super::name_list;
 use crate::backstop::{self, Backstop, stays_unmarked};
@@ -95,16 +94,4 @@ pub(super) fn liveness_source(facts: &Facts, status: &v1::Status) -> Vec<Check> 
         ))
     });
     unread.into_iter().chain(refuted).collect()
-}
-
-/// Returns what shows that a controller manager still monitors the kubelets.
-pub(super) fn refutation(facts: &Facts, status: &v1::Status) -> Option<&'static str> {
-    let flags = facts.leases.controller.unwrap_or_default();
-    if status.regime.liveness_source.gauge.as_deref() == Some("kubelet") {
-        Some("the gauge node_collector_liveness_source says kubelet")
-    } else if flags.source == Some(LivenessSource::Kubelet) {
-        Some("a kube-controller-manager pod runs without --node-liveness-source=external")
-    } else {
-        None
-    }
 }

@@ -11,7 +11,6 @@ use swimlet_kube_io::{
     ECHO_OVERDUE_AFTER, FLAGS_ARE_CURRENT, LivenessSource, REPORT_OVERDUE_AFTER, tolerates,
 };
 
-use super::backstop::refutation;
 use super::name_list;
 use crate::backstop::{Backstop, HOLD_TOLERATED_FOR};
 use crate::doctor::facts::Facts;
@@ -270,4 +269,16 @@ pub(super) fn overdue(facts: &Facts, heartbeats: &Heartbeats<'_>) -> Option<Chec
         Health::Warning
     };
     Some(Check::new("heartbeats", health, reason).next(facts.explain_command(&first.node.name)))
+}
+
+/// Returns what shows that a controller manager still monitors the kubelets.
+pub(super) fn refutation(facts: &Facts, status: &v1::Status) -> Option<&'static str> {
+    let flags = facts.leases.controller.unwrap_or_default();
+    if status.regime.liveness_source.gauge.as_deref() == Some("kubelet") {
+        Some("the gauge node_collector_liveness_source says kubelet")
+    } else if flags.source == Some(LivenessSource::Kubelet) {
+        Some("a kube-controller-manager pod runs without --node-liveness-source=external")
+    } else {
+        None
+    }
 }
