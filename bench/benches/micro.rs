@@ -275,7 +275,7 @@ fn judge_a_zone() -> Work {
         for accuser in [subject + 1, subject + 2] {
             judge.handle(
                 now,
-                News::Claim {
+                News::FailureReport {
                     accuser: key(accuser % MEMBERS),
                     subject: key(subject),
                     finding: Finding::Missed {

@@ -392,7 +392,7 @@ impl ApiServer {
                 by,
                 node,
                 verdict: decision.verdict,
-                episode: decision.episode,
+                episode: decision.decision_id,
                 evidence_began,
                 kubelet_wrote: self.store.kubelet_wrote(node),
             });

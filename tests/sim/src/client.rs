@@ -219,8 +219,8 @@ impl KubeClient {
                 self.update_pods(env, |pods, now| pods.set_order(now, &node, order, *basis));
                 None
             }
-            AggregatorOutput::OpenCases(nodes) => {
-                self.update_pods(env, |pods, now| pods.set_open_cases(now, nodes));
+            AggregatorOutput::SuspectedNodes(nodes) => {
+                self.update_pods(env, |pods, now| pods.set_suspects(now, nodes));
                 None
             }
             AggregatorOutput::ReadLease(node) => Some(self.queue_lease_read(node)),

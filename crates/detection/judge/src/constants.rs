@@ -82,7 +82,7 @@ pub(crate) const SHUTDOWN_STALE_AFTER: Duration = Duration::from_secs(15 * 60);
 /// How long after an agent's crash its host is checked at [`LEFT_CHECK_INTERVAL`] too. A host that
 /// runs out of memory or loses its disk often loses its agent first.
 pub(crate) const HOST_MAY_FOLLOW_FOR: Duration = Duration::from_secs(60);
-/// How long a case is verified at the full rate. A case that is still open after that is waiting
+/// How long a suspicion is verified at the full rate. A suspicion that is still open after that is waiting
 /// for something slower than verification rounds.
 pub(crate) const FAST_ROUNDS_FOR: Duration = Duration::from_secs(70);
 /// How long an agent may be silent while its kubelet answers before it is reported missing. A
@@ -107,12 +107,12 @@ pub(crate) const HEALTH_COUNTED_MAX: u8 = 4;
 /// process saw its request stored. An answer that came in the stall is read before the next evaluation
 /// ([`LATE_LOOK`]), or else withdraws the decision during the live reads that precede every patch.
 pub const LATE_MAX: Duration = Duration::from_secs(1);
-/// The wake-up delay beyond which the judge postpones evaluating open cases by one [`TICK_OPEN`],
+/// The wake-up delay beyond which the judge postpones evaluating open suspicions by one [`TICK_OPEN`],
 /// so that queued inputs are handled before any decision. It is three ticks, a delay that an idle
 /// machine never has.
 pub const LATE_LOOK: Duration = Duration::from_millis(300);
 /// The age at which failure reports are dropped, here as in the mesh.
-pub(crate) const CLAIM_AGE_MAX: Duration = Duration::from_secs(10);
+pub(crate) const REPORT_AGE_MAX: Duration = Duration::from_secs(10);
 
 // ---- hung hosts ----------------------------------------------------------------
 
@@ -193,7 +193,7 @@ pub(crate) const HEARTBEAT_READS_MAX: usize = LEASE_READS_MAX / 4;
 /// longer than any usual grace period, so Kubernetes comes first if it watches heartbeats at all.
 pub(crate) const LAST_RESORT_AFTER: Duration = STATUS_REPORT_PERIOD.saturating_mul(SILENT_PERIODS);
 /// How long before that the kubelet is asked: the longest wait for its answer.
-pub(crate) const LAST_RESORT_LEAD: Duration = DEAF_WATCH_WAIT;
+pub(crate) const LAST_RESORT_LEAD: Duration = STALLED_WATCH_WAIT;
 /// The time until a failed request to such a kubelet is repeated. It may be alive, and overdue for most of each hour.
 pub(crate) const LAST_RESORT_RETRY: Duration = Duration::from_secs(120);
 /// The silence from which any kubelet's Lease is read. Default status reports are at most 460 s apart.
@@ -201,7 +201,7 @@ pub(crate) const QUIET_AFTER: Duration = Duration::from_secs(480);
 
 // ---- heartbeat requests ---------------------------------------------------------
 
-/// How long a case must stay open before its kubelet is asked. Verifiers close a false case within
+/// How long a suspicion must stay open before its kubelet is asked. Verifiers close a false suspicion within
 /// a round trip, so packet loss causes no API writes.
 pub(crate) const ASK_AFTER: Duration = Duration::from_millis(250);
 /// How soon a request normally follows a failed check. With the 32 s until a lost API server fails
@@ -252,7 +252,7 @@ pub(crate) const FULL_WAIT: Duration = Duration::from_secs(46);
 /// Like [`FULL_WAIT`], for a suspect while stalled watches are likely. It outlasts
 /// [`API_SERVER_LOST_FOR`] unless the request is much older than the loss, and with
 /// [`ASK_AGAIN_AFTER`] stays within 85 s.
-pub(crate) const DEAF_WATCH_WAIT: Duration = Duration::from_secs(70);
+pub(crate) const STALLED_WATCH_WAIT: Duration = Duration::from_secs(70);
 /// How long missing echoes lift no circuit breaker after an API server was lost.
 pub(crate) const API_SERVER_LOST_FOR: Duration = Duration::from_secs(50);
 /// How soon after the loss of an API server peers report the nodes that failed with it.
@@ -334,11 +334,11 @@ pub(crate) const SEVERAL: usize = 2;
 
 /// More than this share of the nodes is many: it trips the zone-confirmation circuit breaker, and
 /// makes a shared cause.
-pub(crate) const GRADED_SHARE: Percent = Percent::constant(10);
+pub(crate) const MASS_FAILURE_SHARE: Percent = Percent::constant(10);
 /// The minimum number of nodes that counts as many.
-pub(crate) const GRADED_NODES_MIN: usize = 3;
+pub(crate) const MASS_FAILURE_NODES_MIN: usize = 3;
 /// The window in which the zone-confirmation circuit breaker counts failed nodes.
-pub const GRADED_WITHIN: Duration = Duration::from_secs(60);
+pub const MASS_FAILURE_WITHIN: Duration = Duration::from_secs(60);
 /// The maximum number of agents polled in the quorum check before a node is marked. Larger clusters
 /// use a sample of this size.
 pub(crate) const QUORUM_CHECK_NODES: usize = 200;
@@ -375,19 +375,19 @@ pub(crate) const PEER_VIEW_FRESH: Duration = Duration::from_secs(12);
 
 /// How long a host that has returned may take to start its agent, which may have to enrol first.
 pub(crate) const AGENT_STARTS_WITHIN: Duration = Duration::from_mins(2);
-/// The window in which flap damping counts a node's episodes.
+/// The window in which flap damping counts a node's incidents.
 pub(crate) const DAMPING_WINDOW: Duration = Duration::from_secs(30 * 60);
-/// The episode within the damping window from which each one doubles the failure threshold.
+/// The incident within the damping window from which each one doubles the failure threshold.
 pub const DAMPING_FROM: u32 = 3;
 /// Largest power of two that damping multiplies by: by default 8 s for replicas, and 32 s for the Node.
 pub(crate) const DAMPING_POWER_MAX: u32 = 3;
 /// How long new evidence about a node stays weak after its kubelet reverted a mark. A node that
 /// loses most of its packets alternates between seconds of silence and heartbeats, and with a short
 /// failure threshold each silence would be marked.
-pub(crate) const CAME_BACK_WITHIN: Duration = Duration::from_secs(30);
+pub(crate) const JUST_REVERTED_WITHIN: Duration = Duration::from_secs(30);
 /// If a peer reaches a node within this time after its kubelet reverted a mark, the kubelet simply
 /// recovered before the agent. Otherwise the judge emits a notice after this time.
-pub const TAKEN_BACK_EXCUSED_WITHIN: Duration = Duration::from_secs(60);
+pub const REVERT_EXCUSED_WITHIN: Duration = Duration::from_secs(60);
 /// How long the judge waits for the outcome of a write before it considers the outcome lost.
 pub(crate) const WRITE_OUTCOME_WITHIN: Duration = Duration::from_secs(30);
 /// The delay after a rejected or failed write before the judge decides again.
@@ -422,7 +422,7 @@ pub(crate) const OBSERVERS_ASKED_MAX: usize = 5;
 /// The maximum number of those observers from the subject's own zone, if other zones have
 /// observers.
 pub(crate) const OBSERVERS_INSIDE: usize = 1;
-/// The number of rounds kept per case: enough for the two that decide and for late answers.
+/// The number of rounds kept per suspicion: enough for the two that decide and for late answers.
 pub(crate) const ROUNDS_KEPT: usize = 6;
 /// How long a verifier's answer is accepted after the request: a TCP and TLS check of about 1 s,
 /// plus a margin for slow verifiers.
@@ -431,7 +431,7 @@ pub(crate) const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 /// cluster of 5,000, with every node acting as a verifier.
 pub const ASKS_MAX: usize = 16_384;
 /// The maximum number of nodes verified in one round; with 8 verifiers each that is 210 datagrams.
-pub(crate) const CASES_PER_ROUND_MAX: usize = 1_000;
+pub(crate) const SUSPICIONS_PER_ROUND_MAX: usize = 1_000;
 /// The maximum number of addresses checked per node: two IP families with two interfaces each.
 pub(crate) const ADDRESSES_MAX: usize = swimlet_protocol::ADDRESSES_MAX;
 /// The default kubelet port, used for Nodes that report none.
@@ -439,7 +439,7 @@ pub(crate) const KUBELET_PORT: u16 = 10_250;
 /// The maximum number of accusers whose refuted reports are counted; the oldest is evicted first.
 pub(crate) const REFUTED_ACCUSERS_MAX: usize = 1_024;
 /// The maximum number of reverted marks remembered.
-pub(crate) const TAKEN_BACK_KEPT: usize = 64;
+pub(crate) const REVERTS_KEPT: usize = 64;
 /// The maximum number of agents tracked after their Node was deleted. A scale-down removes a few
 /// dozen at a time, and their hosts are gone minutes later.
 pub(crate) const ORPHANS_MAX: usize = 1_024;
@@ -452,21 +452,21 @@ pub(crate) const OUTPUTS_MAX: usize = 65_536;
 
 // ---- tick scheduling -----------------------------------------------------------
 
-/// The interval between evaluations of open cases; new input brings the next one forward.
+/// The interval between evaluations of open suspicions; new input brings the next one forward.
 pub(crate) const TICK_OPEN: Duration = Duration::from_millis(100);
 /// The minimum time between two evaluations, except for [`TICK_AWAITED`]. Evaluating 2,000 open
-/// cases takes a few milliseconds.
+/// suspicions takes a few milliseconds.
 pub(crate) const TICK_MIN: Duration = Duration::from_millis(50);
-/// The minimum time between two evaluations when few cases are open and one gets what it waits for:
+/// The minimum time between two evaluations when few suspicions are open and one gets what it waits for:
 /// its next round, its verifiers' answers or its Lease. Each mark waits for all three in turn.
 pub(crate) const TICK_AWAITED: Duration = Duration::from_millis(10);
-/// The maximum number of open cases that counts as few. That many add little to the count of all
+/// The maximum number of open suspicions that counts as few. That many add little to the count of all
 /// nodes that each evaluation makes.
-pub(crate) const FEW_CASES_MAX: usize = 100;
-/// The interval between evaluations when no case is open; they check for silent agents and update
+pub(crate) const FEW_SUSPICIONS_MAX: usize = 100;
+/// The interval between evaluations when no suspicion is open; they check for silent agents and update
 /// the circuit breakers.
 pub(crate) const TICK_IDLE: Duration = Duration::from_secs(1);
-/// The number of undecided cases above which each gets only the rounds that its mark needs.
-pub(crate) const MANY_CASES: usize = 16;
-/// Rounds due within this time go out together, so that cases share datagrams.
+/// The number of undecided suspicions above which each gets only the rounds that its mark needs.
+pub(crate) const MANY_SUSPICIONS: usize = 16;
+/// Rounds due within this time go out together, so that suspicions share datagrams.
 pub(crate) const ROUND_SLACK: Duration = Duration::from_millis(150);

@@ -19,7 +19,7 @@ pub(crate) use self::kubelet::{Kubelet, PodEcho, PodRequest};
 pub(crate) use self::peers::{Peers, Reachability};
 pub(crate) use self::proof::MissingProof;
 pub(crate) use self::unanswered::{NodeRequest, StallSigns, Unanswered};
-use crate::constants::{AGENT_DOUBTED_FOR, CAME_BACK_WITHIN, IN_TREE_GRACE};
+use crate::constants::{AGENT_DOUBTED_FOR, IN_TREE_GRACE, JUST_REVERTED_WITHIN};
 use crate::evidence::state::{Node, WriteState};
 use crate::evidence::suspicion::{Extent, Suspicion};
 use crate::facts::view::View;
@@ -52,7 +52,7 @@ pub(crate) struct Facts {
     pub(crate) applied_mark: Option<Verdict>,
     pub(crate) hang_mark: HangMark,
     /// The kubelet reverted a mark in the last 30 s.
-    pub(crate) came_back: bool,
+    pub(crate) has_just_reverted: bool,
     /// Peers have found both the agent and the kubelet gone within the grace period. On a thrashing host,
     /// the agent answers now and then.
     pub(crate) has_agent_stopped: bool,
@@ -149,9 +149,12 @@ impl View<'_> {
             marked_as: mark.map(|mark| mark.verdict),
             applied_mark: applied_mark.map(|mark| mark.verdict),
             hang_mark: self.hang_mark(node),
-            came_back: reverted_at.is_within(now, CAME_BACK_WITHIN),
+            has_just_reverted: reverted_at.is_within(now, JUST_REVERTED_WITHIN),
             is_shutting_down: node.is_shutting_down(),
-            extent: node.case.as_ref().map_or(Extent::One, Suspicion::extent),
+            extent: node
+                .suspicion
+                .as_ref()
+                .map_or(Extent::One, Suspicion::extent),
             others_live: self.census.renewed > 0,
             stalled_watches_are_likely: self.echoes.stalled_watches_are_likely(now),
             node_controls_fail: self.echoes.node_controls_fail(),

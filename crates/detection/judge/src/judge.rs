@@ -52,7 +52,7 @@ use crate::interface::config::Config;
 use crate::interface::input::SeenShare;
 use crate::interface::node::NodeSeen;
 use crate::interface::outbox::Outbox;
-use crate::interface::output::{Brake, Brakes, Notice, Output};
+use crate::interface::output::{Breaker, BreakerStatus, Notice, Output};
 use crate::interface::request::{RequestStats, RequestStatus};
 use crate::interface::silences::Silences;
 use crate::interface::standing::{Standing, Stats};
@@ -127,7 +127,7 @@ pub struct Judge {
 
     // Gathering evidence.
     rounds: Rounds,
-    /// Whether a member has joined since the last tick, while a case was open.
+    /// Whether a member has joined since the last tick, while a suspicion was open.
     has_new_members: bool,
     leases: LeaseReads,
     /// When the pod controller last finished a second step, or got stuck in one.
@@ -239,15 +239,19 @@ impl Judge {
     #[must_use]
     pub fn is_answering(&self, node: &NodeName) -> bool {
         let is_answering = |node: &Node| {
-            node.last().verdict == Verdict::Alive && node.case.is_none() && node.is_alive(self.now)
+            node.last().verdict == Verdict::Alive
+                && node.suspicion.is_none()
+                && node.is_alive(self.now)
         };
         self.world.nodes.get(node).is_some_and(is_answering)
     }
 
-    /// Returns the names of the nodes that have an open case.
+    /// Returns the names of the nodes that have an open suspicion.
     pub fn suspects(&self) -> impl Iterator<Item = &NodeName> {
         let nodes = self.world.nodes.sorted();
-        nodes.filter(|node| node.case.is_some()).map(Node::name)
+        nodes
+            .filter(|node| node.suspicion.is_some())
+            .map(Node::name)
     }
 
     /// Counts the Nodes whose Ready condition is not Unknown and has not been updated for
@@ -278,14 +282,14 @@ impl Judge {
 
     /// Returns the state of the circuit breakers and their inputs, as of the last evaluation.
     #[must_use]
-    pub fn brakes(&self) -> Brakes {
+    pub fn breakers(&self) -> BreakerStatus {
         self.breakers.status(&self.census)
     }
 
     /// Returns whether the circuit breaker has tripped only because of planned work.
     #[must_use]
-    pub fn is_planned(&self, brake: Brake) -> bool {
-        self.breakers.is_planned(brake)
+    pub fn is_planned(&self, breaker: Breaker) -> bool {
+        self.breakers.is_planned(breaker)
     }
 
     /// Returns whether this aggregator may run for leader. It may not while it sees no majority and
@@ -308,7 +312,7 @@ impl Judge {
     pub fn stats(&self) -> Stats {
         let mut stats = Stats {
             nodes: self.world.nodes.len(),
-            open_cases: self.census.open,
+            suspects: self.census.open,
             orphans_overflow: self.orphans.dropped(),
             outputs_overflow: self.outbox.dropped(),
             ..self.stats

@@ -26,10 +26,10 @@
 //! - that a heartbeat has refuted the witnesses, until the kubelet is silent or the node answers
 //!   (`evidence/state/objections.rs`).
 //!
-//! The judge also asks for evidence. A failure report ([`Input::Claim`]) comes about a second after a
-//! crash, and opens a *case*. The leader then reads the node's Lease ([`Output::ReadLease`]), and has
+//! The judge also asks for evidence. A failure report ([`Input::FailureReport`]) comes about a second after a
+//! crash, and opens a *suspicion*. The leader then reads the node's Lease ([`Output::ReadLease`]), and has
 //! verifiers check its agent and its kubelet port twice a second ([`Output::Verify`]). Any answer from
-//! the agent closes the case.
+//! the agent closes the suspicion.
 //!
 //! A node that peers miss, or that lacks proof of life, gets a heartbeat request
 //! ([`Output::RequestHeartbeat`]), and another every 10 s if it answers or the request fails. The
@@ -61,10 +61,10 @@ mod rules;
 mod time;
 
 pub use constants::{
-    ASK_AGAIN_AFTER, ASKS_MAX, DAMPING_FROM, ECHO_FLOOR, ECHO_GAP_MAX, GRADED_WITHIN, HEARD_WITHIN,
-    IN_TREE_GRACE, IN_TREE_REASON, LATE_LOOK, LATE_MAX, LEASE_DURATION_DEFAULT,
-    LEASE_JITTERED_PERCENT, LEASE_READS_MAX, LEASE_RENEWALS_PER_DURATION, MEMBERS_MAX,
-    NODE_REQUESTS_AT_ONCE, NODES_MAX, PROBE_PERIOD, ROUNDS_MIN, TAKEN_BACK_EXCUSED_WITHIN,
+    ASK_AGAIN_AFTER, ASKS_MAX, DAMPING_FROM, ECHO_FLOOR, ECHO_GAP_MAX, HEARD_WITHIN, IN_TREE_GRACE,
+    IN_TREE_REASON, LATE_LOOK, LATE_MAX, LEASE_DURATION_DEFAULT, LEASE_JITTERED_PERCENT,
+    LEASE_READS_MAX, LEASE_RENEWALS_PER_DURATION, MASS_FAILURE_WITHIN, MEMBERS_MAX,
+    NODE_REQUESTS_AT_ONCE, NODES_MAX, PROBE_PERIOD, REVERT_EXCUSED_WITHIN, ROUNDS_MIN,
     UNREPORTED_AFTER, WITNESSES_MIN,
 };
 pub use constants::{DEFAULT_NODE_MARK_DELAY, SPARED_FOR};
@@ -73,7 +73,7 @@ pub use interface::account::{Account, Awaits, Cause, Done, Health, Missing};
 pub use interface::config::{Config, Profile, Step};
 pub use interface::evidence::{Evidence, Weakness, Witness};
 pub use interface::explain::Explanation;
-pub use interface::explain::{Accusation, Found, OwnWord, Word};
+pub use interface::explain::{Accusation, Found, SelfReport, VerifierResult};
 pub use interface::input::{
     AnswerSeen, ApiHealth, Finding, Input, LeaseRead, MemberChange, SeenShare, WatchHealth,
     WriteOutcome,
@@ -82,7 +82,9 @@ pub use interface::mode::Mode;
 pub use interface::node::{
     Lifecycle, NodeRef, NodeSeen, NodeUid, Plan, ReadyCondition, ReadyStatus,
 };
-pub use interface::output::{Ask, Brake, Brakes, Decision, Notice, Output, StepDownReason};
+pub use interface::output::{
+    Ask, Breaker, BreakerStatus, Decision, Notice, Output, StepDownReason,
+};
 pub use interface::pods::{OrderBasis, PodOrder, PodReport};
 pub use interface::policy::{Limit, Policy, Pool};
 pub use interface::regime::{Regime, RegimeSeen};

@@ -238,7 +238,7 @@ pub(crate) fn weak_evidence(facts: &Facts) -> Option<Weakness> {
     } else if is_on(Off::OthersLive) && (facts.others_live || facts.stalled_watches_are_likely) {
         // The network has failed for others, so probably for this node too.
         Some(Weakness::OthersLive)
-    } else if is_on(Off::CameBack) && facts.came_back {
+    } else if is_on(Off::CameBack) && facts.has_just_reverted {
         // A node that loses most of its packets would be marked again and again.
         Some(Weakness::CameBack)
     } else if is_on(Off::ManyAtOnce) && is_unasked_group {
@@ -310,7 +310,7 @@ fn without_mark(facts: &Facts) -> Option<Ruling> {
         let hang = (KubeletDown, Rule::HostHangs);
         return Some(by_kubelet(hang, facts.kubelet.latest_try, false));
     }
-    let lasts = |case: Silence| case.has_lasted(AGENT_MISSING_AFTER);
+    let lasts = |suspicion: Silence| suspicion.has_lasted(AGENT_MISSING_AFTER);
     let is_missing = peers.suspected.is_some_and(lasts);
     let port_answers = peers.port == Port::AnswersTls;
     let (verdict, rule, is_due) = match peers.reachability {

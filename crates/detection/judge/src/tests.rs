@@ -112,7 +112,7 @@ impl Facts {
             marked_as: None,
             applied_mark: None,
             hang_mark: HangMark::Possible,
-            came_back: false,
+            has_just_reverted: false,
             has_agent_stopped: false,
             is_shutting_down: false,
             extent: Extent::One,
@@ -219,7 +219,7 @@ pub(crate) fn prompt_echo(time: u64) -> Echo {
 /// Decision 1, made at 100 s about a failure at 96 s.
 pub(crate) fn queued(verdict: Verdict) -> Write {
     Write {
-        episode: 1,
+        decision_id: 1,
         verdict,
         is_for_hang: false,
         lease: None,
@@ -344,26 +344,27 @@ impl Node {
 
     /// One observer misses the agent.
     pub(crate) fn miss(&mut self, time: u64) {
-        self.open_case(at(time)).claim(MemberKey(1), at(time));
+        self.open_suspicion(at(time))
+            .record_report(MemberKey(1), at(time));
     }
 
     pub(crate) fn confirm(&mut self, time: u64) {
-        self.open_case(at(time)).confirm(at(time));
+        self.open_suspicion(at(time)).confirm(at(time));
     }
 
     /// Adds a round with the answers of the members 1, 2 and so on.
     pub(crate) fn verify(&mut self, time: u64, answers: &[AnswerSeen]) {
         let (id, now) = (u32::try_from(time).unwrap(), at(time));
         let round = Round::new(id, now, 1, true);
-        self.open_case(now).open_round(round, true, secs(1));
+        self.open_suspicion(now).open_round(round, true, secs(1));
         for (verifier, answer) in (1..).map(MemberKey).zip(answers) {
-            let case = self.open_case(now);
-            let found = case.findings(id, verifier).unwrap();
+            let suspicion = self.open_suspicion(now);
+            let found = suspicion.findings(id, verifier).unwrap();
             if let Some(port) = found.add(check(answer)) {
-                case.record_packet(now, now, port);
+                suspicion.record_packet(now, now, port);
                 self.contact.record_packet(now);
             } else if found.is_silence() {
-                case.accuse(verifier, now);
+                suspicion.accuse(verifier, now);
             }
         }
     }

@@ -41,14 +41,14 @@ pub(crate) fn fresh() -> NodeSeen {
 pub(crate) fn decision() -> Decision {
     Decision {
         node: fresh().node,
-        episode: 1,
+        decision_id: 1,
         verdict: Verdict::Unreachable,
         node_mark_in: None,
         policy: None,
         is_overdue: false,
         evidence: Evidence {
             began: Moment::ORIGIN,
-            stood: Duration::from_secs(4),
+            duration: Duration::from_secs(4),
             ready: fresh().ready,
             agent: Agent::Silent,
             port: Port::Silent,

@@ -79,6 +79,6 @@ pub const RECONNECT_DELAYS: [Duration; 2] = [Duration::from_millis(500), Duratio
 /// at no cost to the API server, and the judge retries a second later. The judge's own limit is no
 /// larger, so this should not happen.
 ///
-/// With many cases the judge evaluates every 50 ms and fills the limit each time, so 64 allow 1,280
+/// With many suspects the judge evaluates every 50 ms and fills the limit each time, so 64 allow 1,280
 /// reads per second. If a third of 5,000 Nodes fail at once, their Leases are read in 1.3 s.
 pub const LEASE_READS_MAX: usize = 64;

@@ -69,7 +69,7 @@ pub struct PodController {
     /// At most one for each node, oldest first.
     passes: Vec<Pass>,
     patches: Patches,
-    open_cases: BTreeSet<NodeName>,
+    suspects: BTreeSet<NodeName>,
     judged_at: Option<Moment>,
     /// No call begins before this time, because of a Retry-After.
     throttled_until: Moment,
@@ -159,9 +159,9 @@ impl PodController {
         self.set_order(now, node, PodOrder::Leave, OrderBasis::default());
     }
 
-    /// Records the nodes that have an open case, and that the judge runs.
-    pub fn set_open_cases(&mut self, now: Moment, nodes: BTreeSet<NodeName>) {
-        (self.open_cases, self.judged_at) = (nodes, Some(now));
+    /// Records the suspected nodes, and that the judge runs.
+    pub fn set_suspects(&mut self, now: Moment, nodes: BTreeSet<NodeName>) {
+        (self.suspects, self.judged_at) = (nodes, Some(now));
     }
 
     /// Continues with the result of a call.

@@ -46,7 +46,7 @@ pub struct Aggregator {
     aggregators: BTreeMap<MemberKey, Known>,
     /// The generation and the addresses of every agent that the mesh knows.
     advertised: BTreeMap<MemberKey, (Generation, Vec<IpAddr>)>,
-    /// Unreachable nodes that wait to be marked, with the episode and the agent's key. The verdict
+    /// Unreachable nodes that wait to be marked, with the decision's ID and the agent's key. The verdict
     /// is gossiped once the node is marked. Keyed by Node to bound the map, because the writer
     /// never reports a decision that it replaced or dropped.
     unreachable: BTreeMap<NodeName, (u64, MemberKey)>,
@@ -101,8 +101,8 @@ pub enum Output {
     Decide(Box<Decision>),
     /// Pass this order to the pod controller.
     Pods(NodeRef, PodOrder, Box<OrderBasis>),
-    /// Pass the nodes with an open case to the pod controller.
-    OpenCases(BTreeSet<NodeName>),
+    /// Pass the suspected nodes to the pod controller.
+    SuspectedNodes(BTreeSet<NodeName>),
     /// Read this node's Lease live: [`JudgeInput::Lease`].
     ReadLease(NodeRef),
     /// Patch this agent pod. Report a failure with [`JudgeInput::RequestFailed`].
@@ -304,9 +304,9 @@ impl Aggregator {
             }
             JudgeInput::Written {
                 node,
-                episode,
+                decision_id,
                 outcome,
-            } => self.gossip_if_marked(&node.name, *episode, *outcome),
+            } => self.gossip_if_marked(&node.name, *decision_id, *outcome),
             _ => {}
         }
         if self.nodes_changed {
@@ -333,9 +333,9 @@ impl Aggregator {
 
     /// Gossips a node's failure once it is marked. The mesh then drops its links to the node, and a
     /// retry of a failed write would need them for evidence.
-    fn gossip_if_marked(&mut self, node: &NodeName, episode: u64, outcome: WriteOutcome) {
+    fn gossip_if_marked(&mut self, node: &NodeName, decision_id: u64, outcome: WriteOutcome) {
         let decided = self.unreachable.get(node).copied();
-        let Some((_, subject)) = decided.filter(|(decided, _)| *decided == episode) else {
+        let Some((_, subject)) = decided.filter(|(decided, _)| *decided == decision_id) else {
             return;
         };
         self.unreachable.remove(node);
@@ -353,7 +353,7 @@ impl Aggregator {
             JudgeOutput::Pods { node, order, basis } => {
                 self.push_output(Output::Pods(node, order, basis));
             }
-            JudgeOutput::OpenCases(nodes) => self.push_output(Output::OpenCases(nodes)),
+            JudgeOutput::SuspectedNodes(nodes) => self.push_output(Output::SuspectedNodes(nodes)),
             JudgeOutput::Observe { subject } => {
                 self.send_to_member(member::Input::Observers { subject })
             }
@@ -390,7 +390,7 @@ impl Aggregator {
         let name = &decision.node.name;
         let key = self.nodes.get(name).map(|seen| seen.key);
         if let (Some(key), Verdict::Unreachable) = (key, decision.verdict) {
-            let entry = (decision.episode, key);
+            let entry = (decision.decision_id, key);
             self.unreachable.insert(name.clone(), entry);
         } else {
             // This decision supersedes any `Unreachable` one, so the outcome of a write in flight

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use swimlet_judge::{
     Accusation, Agent, Awaits, Cause, Explanation, Found, Health, Heartbeats, Judge, Missing,
-    NodeRef, OwnWord, Port, ROUNDS_MIN, ReadyStatus, RequestStatus, Rule, Verdict,
-    WAITING_POD_DELAY, Wait, Weakness, Witness, Word, WriteOutcome,
+    NodeRef, Port, ROUNDS_MIN, ReadyStatus, RequestStatus, Rule, SelfReport, Verdict,
+    VerifierResult, WAITING_POD_DELAY, Wait, Weakness, Witness, WriteOutcome,
 };
 use swimlet_protocol::{Moment, NodeName};
 
@@ -55,12 +55,12 @@ pub(super) fn report(accounts: Accounts<'_>, history: &History, name: &NodeName)
             .map(|a| accuser(a, now))
             .collect(),
         verifiers: explanation
-            .words
+            .verifier_results
             .iter()
             .map(|result| verifier(result, now))
             .collect(),
         heartbeat_ms_ago: explanation.heartbeat.map(|at| ms(now.since(at))),
-        own_word: explanation.own.map(|own| self_report(own, now)),
+        own_word: explanation.self_report.map(|own| self_report(own, now)),
         proof: Some(proof_view::of_node(
             judge.proof_status(name),
             explanation.standing.suspected,
@@ -250,7 +250,7 @@ const fn condition_to_change(verdict: Verdict) -> &'static str {
 fn missing_evidence(found: &Found) -> Vec<String> {
     let evidence = &found.evidence;
     let failure = |wait: &str, time: Duration| {
-        let (needed, so_far) = (time.as_secs(), evidence.stood.as_secs());
+        let (needed, so_far) = (time.as_secs(), evidence.duration.as_secs());
         format!("{needed} s of continuous failure (the {wait}; {so_far} s so far)")
     };
     let describe = |missing: &Missing| match *missing {
@@ -308,7 +308,7 @@ fn found(found: &Found) -> v1::Found {
     v1::Found {
         verdict: found.verdict.to_string(),
         rule: found.rule.to_string(),
-        ripe: found.ripe,
+        ripe: found.is_due,
         agent: match evidence.agent {
             _ if found.rule == Rule::SaidGoodbye => v1::Found::AGENT_LEFT,
             Agent::Answers => "answers",
@@ -324,7 +324,7 @@ fn found(found: &Found) -> v1::Found {
         }
         .to_owned(),
         heartbeats_silent_ms: ms(evidence.heartbeats_silent),
-        stood_ms: ms(evidence.stood),
+        stood_ms: ms(evidence.duration),
         witnesses: evidence.witnesses.len(),
         need: evidence.need,
         rounds: evidence.rounds,
@@ -363,7 +363,7 @@ fn accuser(accusation: &Accusation, now: Moment) -> v1::Accuser {
     }
 }
 
-fn verifier(result: &Word, now: Moment) -> v1::Verifier {
+fn verifier(result: &VerifierResult, now: Moment) -> v1::Verifier {
     let found = if result.sick {
         "ignored: this verifier is degraded".to_owned()
     } else if !result.has_path {
@@ -385,7 +385,7 @@ fn verifier(result: &Word, now: Moment) -> v1::Verifier {
     }
 }
 
-fn self_report(own: OwnWord, now: Moment) -> v1::OwnWord {
+fn self_report(own: SelfReport, now: Moment) -> v1::OwnWord {
     let since = |at: Option<Moment>| at.map(|at| ms(now.since(at)));
     v1::OwnWord {
         ago_ms: ms(now.since(own.at)),
@@ -416,7 +416,7 @@ fn past(entry: &Entry, now: Moment) -> v1::Past {
     v1::Past {
         ago_ms: ms(now.since(entry.at)),
         by: String::new(),
-        episode: entry.episode,
+        episode: entry.decision_id,
         verdict: entry.verdict.to_string(),
         rule: entry.rule.to_string(),
         summary: entry.summary.clone(),

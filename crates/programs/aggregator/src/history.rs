@@ -16,7 +16,7 @@ pub(super) struct Entry {
     pub(super) at: Moment,
     /// When the evidence began.
     pub(super) began: Moment,
-    pub(super) episode: u64,
+    pub(super) decision_id: u64,
     pub(super) verdict: Verdict,
     pub(super) rule: Rule,
     pub(super) summary: String,
@@ -47,7 +47,7 @@ impl History {
         let entry = Entry {
             at: now,
             began: decision.evidence.began,
-            episode: decision.episode,
+            decision_id: decision.decision_id,
             verdict: decision.verdict,
             rule: decision.rule,
             summary: decision.summary(),
@@ -71,14 +71,14 @@ impl History {
     pub(super) fn record_outcome(
         &mut self,
         node: &NodeRef,
-        episode: u64,
+        decision_id: u64,
         outcome: WriteOutcome,
     ) -> Option<&Entry> {
         let entries = self.by_node.get_mut(&node.name).into_iter().flatten();
         let decision = entries
             .rev()
             .map(|(_, entry)| entry)
-            .find(|entry| entry.episode == episode && entry.verdict.reason().is_some())?;
+            .find(|entry| entry.decision_id == decision_id && entry.verdict.reason().is_some())?;
         decision.outcome = Some(outcome);
         Some(decision)
     }
@@ -111,13 +111,13 @@ mod tests {
 
     use super::*;
 
-    fn decision(node: &str, episode: u64, verdict: Verdict) -> Decision {
+    fn decision(node: &str, decision_id: u64, verdict: Verdict) -> Decision {
         Decision {
             node: NodeRef {
                 name: node.parse().unwrap(),
                 uid: NodeUid::from("uid"),
             },
-            episode,
+            decision_id,
             verdict,
             rule: Rule::NoPacketFromHost,
             node_mark_in: None,
@@ -125,7 +125,7 @@ mod tests {
             is_overdue: false,
             evidence: Evidence {
                 began: Moment::ORIGIN,
-                stood: Duration::from_secs(4),
+                duration: Duration::from_secs(4),
                 ready: None,
                 agent: Agent::Silent,
                 port: Port::Silent,
@@ -175,8 +175,8 @@ mod tests {
     fn the_oldest_entry_is_evicted_at_either_limit() {
         let mut history = History::default();
         let now = Moment::ORIGIN;
-        for episode in 0..100 {
-            history.record_decision(now, &decision("flaps", episode, Verdict::Unreachable));
+        for decision_id in 0..100 {
+            history.record_decision(now, &decision("flaps", decision_id, Verdict::Unreachable));
         }
         assert_eq!(verdicts(&history, "flaps").len(), PER_NODE_MAX);
         assert_eq!(history.order.len(), PER_NODE_MAX);

@@ -120,7 +120,7 @@ impl Report {
         };
         Self {
             samples: nodes.into_iter().filter_map(sample).collect(),
-            is_watching: !judge.brakes().paused && judge.seen().is_majority(),
+            is_watching: !judge.breakers().paused && judge.seen().is_majority(),
             silences: judge.silences().as_long_as,
             ..std::mem::take(self)
         }
@@ -163,7 +163,7 @@ impl Mark {
 impl Sample {
     fn of(judge: &Judge, node: &NodeRef, boot_id: String) -> Option<Self> {
         let state = judge.explain(&node.name)?;
-        let (found, checks) = (state.found.as_ref(), &state.words);
+        let (found, checks) = (state.found.as_ref(), &state.verifier_results);
         let answer = checks
             .iter()
             .find(|check| check.port == Some(Port::AnswersTls));

@@ -355,12 +355,13 @@ impl JudgeTask {
             }
             AggregatorInput::Client(JudgeInput::Written {
                 node,
-                episode,
+                decision_id,
                 outcome,
             }) => {
                 // An alert compares these with the decisions, which are counted at once too.
                 view::export_writes(self.kube.stats());
-                let Some(decision) = self.history.record_outcome(node, *episode, *outcome) else {
+                let Some(decision) = self.history.record_outcome(node, *decision_id, *outcome)
+                else {
                     return;
                 };
                 let mark = Mark {
@@ -397,7 +398,7 @@ impl JudgeTask {
                     debug!(node = %node.name, ?order, "the order for the node's pods changed");
                     self.kube.order_pods(&node, order, *basis);
                 }
-                AggregatorOutput::OpenCases(nodes) => self.kube.set_open_cases(nodes),
+                AggregatorOutput::SuspectedNodes(nodes) => self.kube.set_suspects(nodes),
                 AggregatorOutput::ReadLease(node) => {
                     if let Err(failed) = self.kube.read_lease(node) {
                         self.feed(AggregatorInput::Client(*failed));

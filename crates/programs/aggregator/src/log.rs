@@ -1,14 +1,14 @@
 //! Log lines for the judge's notices: one message for each kind, with the details as fields.
 
-use swimlet_judge::{Brake, Notice, StepDownReason};
+use swimlet_judge::{Breaker, Notice, StepDownReason};
 use tracing::{info, warn};
 
 /// Logs a notice. The Kubernetes client also records it as an Event.
 pub(super) fn notice(notice: &Notice) {
     let text = message(notice);
     match notice {
-        Notice::BrakeOn { brake } => warn!(brake = brake.as_str(), "{text}"),
-        Notice::BrakeOff { brake } => info!(brake = brake.as_str(), "{text}"),
+        Notice::BrakeOn { breaker } => warn!(brake = breaker.as_str(), "{text}"),
+        Notice::BrakeOff { breaker } => info!(brake = breaker.as_str(), "{text}"),
         Notice::Pause { on: true } | Notice::UnsafeLeases => warn!("{text}"),
         Notice::Pause { on: false } => info!("{text}"),
         Notice::AgentMissing { node }
@@ -29,10 +29,10 @@ pub(super) fn notice(notice: &Notice) {
 const fn message(notice: &Notice) -> &'static str {
     match notice {
         Notice::BrakeOn {
-            brake: Brake::Share,
+            breaker: Breaker::PoolLimit,
         } => "a pool has reached its maxMarked; further marks wait until the kubelet is silent",
         Notice::BrakeOn {
-            brake: Brake::CoveredByNone,
+            breaker: Breaker::AgentsLeft,
         } => "most agents are gone; marking nodes is not restricted",
         Notice::BrakeOn { .. } => "circuit breaker tripped; marking nodes is restricted",
         Notice::BrakeOff { .. } => "circuit breaker reset",
@@ -97,13 +97,13 @@ mod tests {
     #[test]
     fn each_kind_of_notice_has_its_own_message() {
         let node = || "a".parse::<NodeName>().unwrap();
-        let brake = Brake::Minority;
-        let on = |brake| Notice::BrakeOn { brake };
+        let breaker = Breaker::Quorum;
+        let on = |breaker| Notice::BrakeOn { breaker };
         let notices = [
-            on(Brake::Share),
-            on(Brake::CoveredByNone),
-            Notice::BrakeOn { brake },
-            Notice::BrakeOff { brake },
+            on(Breaker::PoolLimit),
+            on(Breaker::AgentsLeft),
+            Notice::BrakeOn { breaker },
+            Notice::BrakeOff { breaker },
             Notice::Pause { on: true },
             Notice::Pause { on: false },
             Notice::AgentMissing { node: node() },

@@ -96,7 +96,7 @@ impl Problems {
         if let Some(current) = &current {
             self.add_incident(accounts, standing, &account, current);
         }
-        if judge.is_taken_back(name) && !seen.hold && account.plan.is_none() {
+        if judge.has_unexplained_revert(name) && !seen.hold && account.plan.is_none() {
             self.findings.push((name.clone(), "taken_back"));
         }
         let excused = |state| match (seen.hold, account.plan) {

@@ -26,7 +26,7 @@ pub(crate) enum JudgeQuery {
     Reverts(oneshot::Sender<v1::reverts::Reverts>),
     /// Every Node's zone.
     Zones(oneshot::Sender<BTreeMap<NodeName, Zone>>),
-    /// The nodes that have an open case.
+    /// The suspected nodes.
     Suspects(oneshot::Sender<Vec<Suspect>>),
     /// The marks since the last such query, and the state of these nodes.
     Incidents(Vec<NodeRef>, oneshot::Sender<Report>),

@@ -38,7 +38,7 @@ pub(super) struct NodeState {
 impl Sample {
     pub(super) fn take(accounts: Accounts<'_>) -> Self {
         let (judge, record) = (accounts.judge, accounts.record);
-        let brakes = judge.brakes();
+        let breakers = judge.breakers();
         let mut pods_only = 0;
         let nodes = judge.standings().filter_map(|standing| {
             pods_only += u64::from(standing.node_mark_in.is_some());
@@ -59,9 +59,9 @@ impl Sample {
         Self {
             nodes: nodes.collect(),
             pods_only,
-            brakes: view::tripped_breakers(&brakes),
+            brakes: view::tripped_breakers(&breakers),
             shared_cause: proof_view::shared_cause(judge),
-            seen: (brakes.seen.alive, brakes.seen.of),
+            seen: (breakers.seen.alive, breakers.seen.of),
             has_record: record.is_some(),
             episodes: episodes.unwrap_or_default(),
         }

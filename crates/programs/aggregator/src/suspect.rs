@@ -47,7 +47,7 @@ pub(crate) struct Suspect {
 
 impl Suspect {
     pub(crate) fn all(judge: &Judge) -> Vec<Self> {
-        let minority = judge.brakes().minority;
+        let minority = judge.breakers().quorum;
         let explanations = judge.suspects().filter_map(|name| judge.explain(name));
         let suspect = |explanation: Explanation| Self {
             is_proven_off: judge.is_proven_off(&explanation.seen.node),
@@ -65,10 +65,10 @@ impl Suspect {
         let is_pods_only = unknown.is_none()
             && explanation.standing.node_mark_in.is_some()
             && explanation.pod_order.marks()
-            && found.is_some_and(|found| found.evidence.stood >= explanation.node_threshold);
+            && found.is_some_and(|found| found.evidence.duration >= explanation.node_threshold);
         let is_unreachable = if is_pods_only {
             // The judge orders that mark only while the circuit breakers allow it.
-            silence.is_some_and(|found| found.ripe)
+            silence.is_some_and(|found| found.is_due)
         } else if reason == Verdict::Unreachable.reason() {
             // The mark has passed the circuit breakers. A new leader needs witnesses of its own.
             explanation.standing.verdict == Verdict::Unreachable

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use swimlet_judge::{
-    Brake, Brakes, Health, Judge, LEASE_DURATION_DEFAULT, Mode, NodeRef, NodeSeen, Notice, Profile,
-    ReadyStatus, Regime, RequestStatus, Rule, Silences, Standing, Verdict,
+    Breaker, BreakerStatus, Health, Judge, LEASE_DURATION_DEFAULT, Mode, NodeRef, NodeSeen, Notice,
+    Profile, ReadyStatus, Regime, RequestStatus, Rule, Silences, Standing, Verdict,
 };
 use swimlet_kube_io::{KubeClientHandle, KubeClientStats, RegimeReport};
 use swimlet_process::catalogue;
@@ -44,11 +44,11 @@ pub(super) fn verdicts(accounts: Accounts<'_>, kube: &KubeClientHandle) -> v1::V
         names.sort_unstable();
         names
     };
-    let brakes = judge.brakes();
+    let breakers = judge.breakers();
     v1::Verdicts {
-        seen_alive: brakes.seen.alive,
-        seen_of: brakes.seen.of,
-        brakes: tripped_breakers(&brakes),
+        seen_alive: breakers.seen.alive,
+        seen_of: breakers.seen.of,
+        brakes: tripped_breakers(&breakers),
         nodes: judge.standings().map(|s| standing(accounts, s)).collect(),
         pods_pending: kube.pods_pending().map(names),
     }
@@ -56,24 +56,24 @@ pub(super) fn verdicts(accounts: Accounts<'_>, kube: &KubeClientHandle) -> v1::V
 
 pub(super) fn summary(aggregator: &Aggregator, now: Moment) -> Summary {
     let judge = aggregator.judge();
-    let brakes = judge.brakes();
+    let breakers = judge.breakers();
     let count = |number: usize| u64::try_from(number).unwrap_or(u64::MAX);
     let mut summary = Summary {
         nodes: v1::Nodes {
-            monitored: count(brakes.monitored),
-            seen_alive: brakes.seen.alive.into(),
-            seen_of: brakes.seen.of.into(),
-            unknown: count(brakes.unknown),
-            fell: count(brakes.fell),
+            monitored: count(breakers.monitored),
+            seen_alive: breakers.seen.alive.into(),
+            seen_of: breakers.seen.of.into(),
+            unknown: count(breakers.unknown),
+            fell: count(breakers.failed_recently),
             ..v1::Nodes::default()
         },
-        brakes: tripped_breakers(&brakes),
+        brakes: tripped_breakers(&breakers),
         silences: silences(judge.silences(), now),
         proof: proof_view::count_nodes(judge),
         shared_cause: proof_view::shared_cause(judge),
         ..Summary::default()
     };
-    // Each node with the verdict Alive, and whether it has an open case.
+    // Each node with the verdict Alive, and whether it has an open suspicion.
     let mut alive = BTreeMap::new();
     let mut without_agent = BTreeSet::new();
     let mut requests = RequestCounts::default();
@@ -208,26 +208,26 @@ fn silences(silences: &Silences, now: Moment) -> v1::SilencesSeen {
     }
 }
 
-pub(super) fn tripped_breakers(brakes: &Brakes) -> Vec<String> {
-    let on = breaker_states(brakes).into_iter().filter(|(_, on)| *on);
-    let paused = brakes.paused.then_some("paused");
-    on.map(|(brake, _)| brake.as_str())
+pub(super) fn tripped_breakers(breakers: &BreakerStatus) -> Vec<String> {
+    let on = breaker_states(breakers).into_iter().filter(|(_, on)| *on);
+    let paused = breakers.paused.then_some("paused");
+    on.map(|(breaker, _)| breaker.as_str())
         .chain(paused)
         .map(str::to_owned)
         .collect()
 }
 
 /// Returns every circuit breaker, and whether it has tripped.
-const fn breaker_states(brakes: &Brakes) -> [(Brake, bool); 4] {
+const fn breaker_states(breakers: &BreakerStatus) -> [(Breaker, bool); 4] {
     [
-        (Brake::Minority, brakes.minority),
-        (Brake::Share, brakes.share),
-        (Brake::Graded, brakes.graded),
-        (Brake::CoveredByNone, brakes.covered_by_none),
+        (Breaker::Quorum, breakers.quorum),
+        (Breaker::PoolLimit, breakers.pool_limit),
+        (Breaker::ZoneConfirmation, breakers.zone_confirmation),
+        (Breaker::AgentsLeft, breakers.agents_left),
     ]
 }
 
-/// A failing kubelet whose agent answers has no open case.
+/// A failing kubelet whose agent answers has no open suspicion.
 fn is_suspect(standing: &Standing) -> bool {
     standing.suspected || standing.account.health == Health::Suspect
 }
@@ -271,15 +271,16 @@ pub(crate) fn export_verdicts(judge: &Judge) {
         let count = by_verdict.get(name).copied().unwrap_or(0);
         metrics::gauge!(catalogue::NODES, "verdict" => name).set(f64::from(count));
     }
-    for (brake, on) in breaker_states(&judge.brakes()) {
-        let set =
-            |gauge, value| metrics::gauge!(gauge, "brake" => brake.as_str()).set(f64::from(value));
+    for (breaker, on) in breaker_states(&judge.breakers()) {
+        let set = |gauge, value| {
+            metrics::gauge!(gauge, "brake" => breaker.as_str()).set(f64::from(value))
+        };
         // In this order, no scrape finds a planned breaker without its excuse.
-        if judge.is_planned(brake) {
+        if judge.is_planned(breaker) {
             set(catalogue::BRAKE_PLANNED, true);
         }
         set(catalogue::BRAKE, on);
-        set(catalogue::BRAKE_PLANNED, judge.is_planned(brake));
+        set(catalogue::BRAKE_PLANNED, judge.is_planned(breaker));
     }
 }
 

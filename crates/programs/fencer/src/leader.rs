@@ -23,7 +23,7 @@ use kube::{Api, ResourceExt};
 use serde::de::DeserializeOwned;
 use swimlet_api::v1;
 use swimlet_fence::{Host, Leader as LeaderView, Verdict};
-use swimlet_judge::{Brake, Rule};
+use swimlet_judge::{Breaker, Rule};
 use swimlet_kube_io::{Fault, timed};
 use swimlet_policy::NodeLivenessPolicy;
 use tokio::net::TcpStream;
@@ -127,7 +127,7 @@ async fn fetch_view(
     let has_limit_for_node = |policy: &&NodeLivenessPolicy| {
         policy.spec.max_marked.is_some() && policy.spec.node_selector.matches(node.labels())
     };
-    let is_pool_limit_label = |label: &String| label == Brake::Share.as_str();
+    let is_pool_limit_label = |label: &String| label == Breaker::PoolLimit.as_str();
     let pool_is_limited = match policies.iter().find(has_limit_for_node) {
         Some(pool) if status.brakes.iter().any(is_pool_limit_label) => {
             // If the verdicts cannot be read, as in a very large cluster, it may be this pool.

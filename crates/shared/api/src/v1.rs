@@ -396,7 +396,7 @@ pub struct Standing {
     pub since_ms: u64,
     /// The status of its Ready condition; empty if it has none.
     pub ready: String,
-    /// Whether the node has an open case. If its verdict is Alive, it is shown as Suspect.
+    /// Whether the node has an open suspicion. If its verdict is Alive, it is shown as Suspect.
     pub suspected: bool,
     /// How many members report failed probes.
     pub accusers: usize,

@@ -51,7 +51,7 @@ pub struct Metric {
 
 /// The `verdict` of a node that has a hold or a planned outage, and must not trigger alerts.
 pub const IN_MAINTENANCE: &str = "InMaintenance";
-/// The `verdict` of a node that is not marked or otherwise judged, but has an open case.
+/// The `verdict` of a node that is not marked or otherwise judged, but has an open suspicion.
 pub const SUSPECT: &str = "Suspect";
 /// The judge's verdicts, [`IN_MAINTENANCE`] and [`SUSPECT`].
 const STANDINGS: &[&str] = &[

@@ -16,7 +16,7 @@ use std::path::Path;
 
 use common::{is_history, pages, read};
 use serde_json::Value;
-use swimlet_judge::{Brake, Verdict};
+use swimlet_judge::{Breaker, Verdict};
 use swimlet_monitoring::{
     REFERENCE_PAGE, SWIMLET, Selector, all_alerts, artifacts, grafana_model, renewed_reference,
     selectors,
@@ -142,12 +142,12 @@ fn the_catalogues_label_values_match_the_judges_names() {
     let written: Vec<_> = written.map(|verdict| verdict.as_str()).collect();
     assert_eq!(values("swimlet_detection_seconds"), written);
     let brakes = [
-        Brake::Minority,
-        Brake::Share,
-        Brake::Graded,
-        Brake::CoveredByNone,
+        Breaker::Quorum,
+        Breaker::PoolLimit,
+        Breaker::ZoneConfirmation,
+        Breaker::AgentsLeft,
     ];
-    let brakes: Vec<_> = brakes.iter().map(|brake| brake.as_str()).collect();
+    let brakes: Vec<_> = brakes.iter().map(|breaker| breaker.as_str()).collect();
     assert_eq!(values("swimlet_brake_engaged"), brakes);
 }
 

@@ -28,7 +28,7 @@ pub(crate) async fn overlapping_pools(world: World) -> World {
         .await;
     marks.assert_at_most(&world, &[(enforced.name(), 1)]);
 
-    // Without the overlap, the open case is enforced too.
+    // Without the overlap, the open suspicion is enforced too.
     let delete = ["delete", "nodelivenesspolicy", "one"];
     world.kubectl(&delete).await;
     world.wait_replica_marked(&shared, crashed).await;

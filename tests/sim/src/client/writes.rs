@@ -93,7 +93,7 @@ impl KubeClient {
         }
         vec![Task::Notify(Input::Written {
             node: decision.node,
-            episode: decision.episode,
+            decision_id: decision.decision_id,
             outcome,
         })]
     }

@@ -122,7 +122,7 @@ fn setting(rng: &mut Rng, scenario: &Scenario, feature: Feature) -> Setting {
         let nodes = (0..scenario.topology.nodes).filter(|_| !rng.one_in(3));
         setting.nodes = Some(nodes.collect());
     }
-    // A change matters most while the judge has an open case.
+    // A change matters most while the judge has an open suspicion.
     let change = rng.pick(&scenario.faults).at.as_micros() + rng.up_to(20_000) * 1_000;
     match rng.up_to(3) {
         0 => setting.at = Span::from_micros(change),

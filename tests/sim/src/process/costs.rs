@@ -26,7 +26,7 @@ const WATCH_EVENT: Duration = Duration::from_micros(150);
 /// One member of a sync, one membership update or one failure report.
 const ENTRY: Duration = Duration::from_micros(3);
 const TICK_PER_NODE: Duration = Duration::from_nanos(500);
-const TICK_PER_CASE: Duration = Duration::from_micros(30);
+const TICK_PER_SUSPECT: Duration = Duration::from_micros(30);
 
 /// The cost of reading an input, without that of the outputs that it causes.
 pub(super) fn of_arrival(arrival: &Arrival, now: Moment) -> Duration {
@@ -74,7 +74,7 @@ pub(super) fn of_output(output: &MemberOutput) -> Duration {
 
 /// The cost of one tick of the judge.
 pub(super) fn of_tick(stats: &swimlet_judge::Stats) -> Duration {
-    TICK_PER_NODE * stats.nodes as u32 + TICK_PER_CASE * stats.open_cases as u32
+    TICK_PER_NODE * stats.nodes as u32 + TICK_PER_SUSPECT * stats.suspects as u32
 }
 
 fn of_sync(parts: &[SyncPart]) -> Duration {

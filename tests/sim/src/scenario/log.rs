@@ -107,8 +107,8 @@ fn kind(notice: &Notice) -> String {
     let text = format!("{notice:?}");
     let end = text.find(" {").unwrap_or(text.len());
     match notice {
-        Notice::BrakeOn { brake } => format!("BrakeOn {}", brake.as_str()),
-        Notice::BrakeOff { brake } => format!("BrakeOff {}", brake.as_str()),
+        Notice::BrakeOn { breaker } => format!("BrakeOn {}", breaker.as_str()),
+        Notice::BrakeOff { breaker } => format!("BrakeOff {}", breaker.as_str()),
         Notice::Withheld { rule, .. } => format!("Withheld {rule}"),
         _ => text[..end].to_owned(),
     }

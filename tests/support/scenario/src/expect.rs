@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use swimlet_judge::{Brake, Notice, Rule, Verdict};
+use swimlet_judge::{Breaker, Notice, Rule, Verdict};
 
 use crate::NodeId;
 use crate::units::Span;
@@ -296,11 +296,17 @@ impl NoticeKind {
     #[must_use]
     pub const fn is(self, notice: &Notice) -> bool {
         match (self, notice) {
-            (Self::BrakeMinority, Notice::BrakeOn { brake }) => matches!(brake, Brake::Minority),
-            (Self::BrakeShare, Notice::BrakeOn { brake }) => matches!(brake, Brake::Share),
-            (Self::BrakeGraded, Notice::BrakeOn { brake }) => matches!(brake, Brake::Graded),
-            (Self::BrakeCoveredByNone, Notice::BrakeOn { brake }) => {
-                matches!(brake, Brake::CoveredByNone)
+            (Self::BrakeMinority, Notice::BrakeOn { breaker }) => {
+                matches!(breaker, Breaker::Quorum)
+            }
+            (Self::BrakeShare, Notice::BrakeOn { breaker }) => {
+                matches!(breaker, Breaker::PoolLimit)
+            }
+            (Self::BrakeGraded, Notice::BrakeOn { breaker }) => {
+                matches!(breaker, Breaker::ZoneConfirmation)
+            }
+            (Self::BrakeCoveredByNone, Notice::BrakeOn { breaker }) => {
+                matches!(breaker, Breaker::AgentsLeft)
             }
             (Self::WithheldByHold, Notice::Withheld { rule, .. }) => matches!(rule, Rule::Hold),
             (Self::WithheldByPause, Notice::Withheld { rule, .. }) => matches!(rule, Rule::Paused),

@@ -1,7 +1,7 @@
 //! Heartbeat requests through Nodes: which kubelets to ask, the control requests, and the rate limit.
 //!
 //! Every client that watches Nodes pays for such a request, so it is the last resort before a mark is
-//! made or withheld.
+//! made or suppressed.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -136,7 +136,7 @@ fn pick_control(view: &View<'_>, unproven: Option<u8>) -> Option<Slot> {
     let now = view.now;
     let is_overdue = |node: &Node| node.may_be_asked() && view.overdue_since(node).is_some();
     let is_last_resort = view.world.nodes.values().any(is_overdue);
-    let has_agent = move |node: &Node| node.case.is_none() && node.had_agent(now);
+    let has_agent = move |node: &Node| node.suspicion.is_none() && node.had_agent(now);
     let reachable = || {
         view.world.nodes.entries().filter(move |(_, node)| {
             let seems_well = || !node.lacks_proof() && !is_overdue(node);
@@ -220,7 +220,7 @@ fn is_last_chance(view: &View<'_>, node: &Node, since: Moment) -> bool {
 /// Whether a shared cause suppresses the mark of a running kubelet for longer than the grace period. A dead
 /// one may be marked sooner, and costs only one request.
 fn stays_held(view: &View<'_>, node: &Node, since: Moment) -> bool {
-    let dead_port_since = node.case.as_ref().and_then(Suspicion::dead_port_since);
+    let dead_port_since = node.suspicion.as_ref().and_then(Suspicion::dead_port_since);
     view.breakers.shared_cause().is_some()
         && view.switches.is_on(Off::SharedCause)
         && dead_port_since
@@ -253,11 +253,11 @@ fn pod_had_its_turn(view: &View<'_>, node: &Node, since: Moment) -> bool {
 /// A running kubelet is not marked during a shared cause, or on the strength of its Node alone if
 /// its kubelet completes TLS handshakes. Verifiers need a moment to find that out.
 fn mark_may_follow(view: &View<'_>, node: &Node, since: Moment) -> bool {
-    let case = node.case.as_ref();
-    let answers_tls = case
+    let suspicion = node.suspicion.as_ref();
+    let answers_tls = suspicion
         .and_then(Suspicion::tls_answered_at)
         .is_within(view.now, HEARD_WITHIN)
-        && case.and_then(Suspicion::dead_port_since).is_none();
+        && suspicion.and_then(Suspicion::dead_port_since).is_none();
     let is_verified = view.now.since(node.suspected_at().at_least(since)) >= ECHO_WITHIN;
     let may_be_shared = stays_held(view, node, since) && !node.is_missed();
     view.silence_began(node).is_some() || (is_verified && !answers_tls && !may_be_shared)

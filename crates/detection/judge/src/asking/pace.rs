@@ -9,7 +9,7 @@ const PERIOD: Duration = Duration::from_millis(400);
 /// At full speed, every node could get a round in this time.
 pub(crate) const ALL_NODES_WITHIN_S: usize = 4;
 /// The full rate of a small cluster.
-const CASES_PER_SECOND_MIN: usize = 40;
+const SUSPICIONS_PER_SECOND_MIN: usize = 40;
 
 /// The leader of a smaller cluster is assumed to have as much CPU time as one of this many nodes.
 const BURST_NODES_MIN: usize = 64;
@@ -23,7 +23,7 @@ pub(crate) fn burst(full: usize, nodes: usize, delay: Delay) -> usize {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Pace {
     renewed_at: Moment,
-    /// The cases that have got a round since then.
+    /// The suspicions that have got a round since then.
     spent: usize,
 }
 
@@ -35,17 +35,17 @@ impl Pace {
         }
     }
 
-    /// The number of cases that may get a round now, in a cluster of `nodes`.
+    /// The number of suspicions that may get a round now, in a cluster of `nodes`.
     pub(crate) fn budget(&self, nodes: usize, delay: Delay) -> usize {
-        let per_second = (nodes / ALL_NODES_WITHIN_S).max(CASES_PER_SECOND_MIN);
+        let per_second = (nodes / ALL_NODES_WITHIN_S).max(SUSPICIONS_PER_SECOND_MIN);
         let at_full_rate = per_second * PERIOD.as_millis() as usize / 1_000;
         at_full_rate
             .div_ceil(delay.slowdown() as usize)
             .saturating_sub(self.spent)
     }
 
-    pub(crate) const fn spend(&mut self, cases: usize) {
-        self.spent += cases;
+    pub(crate) const fn spend(&mut self, suspicions: usize) {
+        self.spent += suspicions;
     }
 }
 
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_late_process_verifies_fewer_cases_but_never_none() {
+    fn a_late_process_verifies_fewer_suspicions_but_never_none() {
         let budget = |nodes, late_ms| {
             let mut delay = Delay::default();
             delay.record(Moment::ORIGIN, Duration::from_millis(late_ms));

@@ -9,9 +9,9 @@ use swimlet_protocol::{Delay, MemberKey, Moment, SUBJECTS_MAX, VerifySubject};
 use crate::asking::pace::{ALL_NODES_WITHIN_S, Pace};
 use crate::asking::verifiers::{self, rotate};
 use crate::constants::{
-    ALL_LEFT_WITHIN, ANSWER_WITHIN, ASKS_MAX, CASES_PER_ROUND_MAX, DIRECT_CHECK_INTERVAL,
-    FAST_ROUNDS_FOR, FEW_CASES_MAX, HOST_MAY_FOLLOW_FOR, LEFT_CHECK_INTERVAL, MANY_CASES,
-    QUORUM_CHECK_EVERY, ROUND_SLACK, ROUNDS_KEPT,
+    ALL_LEFT_WITHIN, ANSWER_WITHIN, ASKS_MAX, DIRECT_CHECK_INTERVAL, FAST_ROUNDS_FOR,
+    FEW_SUSPICIONS_MAX, HOST_MAY_FOLLOW_FOR, LEFT_CHECK_INTERVAL, MANY_SUSPICIONS,
+    QUORUM_CHECK_EVERY, ROUND_SLACK, ROUNDS_KEPT, SUSPICIONS_PER_ROUND_MAX,
 };
 use crate::evidence::nodes::{Nodes, Slot};
 use crate::evidence::state::Node;
@@ -50,20 +50,20 @@ pub(crate) struct Rounds {
 pub(crate) struct Request {
     verifier: MemberKey,
     pub(crate) sent_at: Moment,
-    /// The round as the cases know it; a large round needs several wire rounds.
+    /// The round as the suspicions know it; a large round needs several wire rounds.
     round: u32,
     subjects: Vec<VerifySubject>,
 }
 
-/// One case's part in the next round.
+/// One suspicion's part in the next round.
 #[derive(Debug)]
 pub(crate) struct Planned {
     slot: Slot,
     verifiers: Vec<MemberKey>,
     surviving_hosts: Option<usize>,
-    /// The time until the case's round after this one.
+    /// The time until the suspicion's round after this one.
     interval: Duration,
-    /// Whether the round that this one evicts from the case had enough witnesses.
+    /// Whether the round that this one evicts from the suspicion had enough witnesses.
     evicts_full: bool,
     has_quorum: bool,
 }
@@ -87,33 +87,33 @@ impl Rounds {
         self.pending.clear();
     }
 
-    /// Plans one round for all cases that are due, so that one datagram carries many subjects.
+    /// Plans one round for all suspicions that are due, so that one datagram carries many subjects.
     pub(crate) fn plan(&self, view: &View<'_>, delay: Delay) -> Vec<Planned> {
         let turn = self.turn.wrapping_add(1);
-        let mut due = due_cases(view, self.pace.budget(view.world.nodes.len(), delay), delay);
-        // An overloaded verifier skips the last subjects. Cases with the fewest verifiers come
+        let mut due = due_suspicions(view, self.pace.budget(view.world.nodes.len(), delay), delay);
+        // An overloaded verifier skips the last subjects. Suspicions with the fewest verifiers come
         // first, and the others take turns.
         let start = start_of(turn, due.len());
         rotate(&mut due, start);
-        let plan = |(slot, case): (Slot, &Suspicion)| {
+        let plan = |(slot, suspicion): (Slot, &Suspicion)| {
             let node = &view.world.nodes[slot];
             let began = view.silence_began(node);
-            let evicted = case.next_to_evict();
+            let evicted = suspicion.next_to_evict();
             Planned {
                 slot,
                 verifiers: verifiers::choose(view.world, node, turn),
                 surviving_hosts: verifiers::surviving_hosts(view.world, node),
-                interval: round_interval(view, node, case),
+                interval: round_interval(view, node, suspicion),
                 evicts_full: evicted.is_some_and(|oldest| view.is_full(node, oldest)),
                 has_quorum: began.is_some_and(|began| view.has_quorum_since(began)),
             }
         };
         let mut planned: Vec<Planned> = due.into_iter().map(plan).collect();
-        planned.sort_by_key(|case| case.verifiers.len());
+        planned.sort_by_key(|suspicion| suspicion.verifiers.len());
         planned
     }
 
-    /// Opens the planned round in its cases and sends its requests.
+    /// Opens the planned round in its suspicions and sends its requests.
     pub(crate) fn start(
         &mut self,
         now: Moment,
@@ -135,12 +135,12 @@ impl Rounds {
                     batch.entry(*verifier).or_default().extend(&subjects);
                 }
             }
-            if let Some(case) = &mut node.case {
+            if let Some(suspicion) = &mut node.suspicion {
                 let addresses = u8::try_from(subjects.len()).unwrap_or(u8::MAX);
                 let mut opened = Round::new(round, now, addresses, planned.has_quorum);
                 opened.surviving_hosts = planned.surviving_hosts;
-                case.open_round(opened, planned.evicts_full, planned.interval);
-                case.note_asked(&planned.verifiers, self.turn);
+                suspicion.open_round(opened, planned.evicts_full, planned.interval);
+                suspicion.note_asked(&planned.verifiers, self.turn);
             }
             // The list of observers was lost, was sent to an earlier leader, or is stale.
             if node.observers.members.is_empty()
@@ -159,16 +159,16 @@ impl Rounds {
     /// because most of the cluster must be answering when the node is found silent.
     pub(crate) fn plan_quorum_check(&self, view: &View<'_>) -> Option<Vec<MemberKey>> {
         let is_at_full_rate = |node: &&Node| {
-            node.case.as_ref().is_some_and(|case| {
-                let is_frequent = || round_interval(view, node, case) < LEFT_CHECK_INTERVAL;
-                view.verifies(case) && (node.marks.is_marking_pods() || is_frequent())
+            node.suspicion.as_ref().is_some_and(|suspicion| {
+                let is_frequent = || round_interval(view, node, suspicion) < LEFT_CHECK_INTERVAL;
+                view.verifies(suspicion) && (node.marks.is_marking_pods() || is_frequent())
             })
         };
         let nodes = &view.world.nodes;
         if view.now < self.next_quorum_check {
             return None;
         }
-        // A case that the first verifiers close costs no check.
+        // A suspicion that the first verifiers close costs no check.
         let needs_quorum = nodes
             .values()
             .filter(is_at_full_rate)
@@ -220,7 +220,7 @@ impl Rounds {
     /// Sends a round, in as many wire rounds as the busiest verifier needs datagrams.
     ///
     /// If too many requests are pending, some verifiers are skipped. They differ each time, or the
-    /// same cases would never get their witnesses.
+    /// same suspicions would never get their witnesses.
     fn send(&mut self, now: Moment, round: u32, batch: Batch, outbox: &mut Outbox) {
         let mut batch: Vec<_> = batch.into_iter().collect();
         let start = start_of(self.turn, batch.len());
@@ -288,7 +288,7 @@ impl Rounds {
         entry.map(|entry| entry.kubelet)
     }
 
-    /// Records in the node's case what a verifier found when the agent did not answer.
+    /// Records in the node's suspicion what a verifier found when the agent did not answer.
     pub(crate) fn record(
         &mut self,
         now: Moment,
@@ -299,20 +299,21 @@ impl Rounds {
         if let Some(age) = check.answer.agent_reached {
             node.record_reached(request.sent_at.before(age));
         }
-        let Some(case) = &mut node.case else {
+        let Some(suspicion) = &mut node.suspicion else {
             return;
         };
-        let Some(findings) = case.findings(request.round, request.verifier) else {
+        let Some(findings) = suspicion.findings(request.round, request.verifier) else {
             self.unsolicited += 1;
             return;
         };
         if let Some(response) = findings.add(check) {
-            case.record_packet(now, request.sent_at, response);
+            suspicion.record_packet(now, request.sent_at, response);
             node.contact.record_packet(now);
         } else if findings.is_silence() {
-            self.accusers_evicted += u64::from(!case.accuse(request.verifier, request.sent_at));
+            self.accusers_evicted +=
+                u64::from(!suspicion.accuse(request.verifier, request.sent_at));
             if !node.marks.is_marking_pods()
-                && case.resume_full_rate(request.sent_at, node.profile.round_interval())
+                && suspicion.resume_full_rate(request.sent_at, node.profile.round_interval())
             {
                 // The Lease may have been renewed between its last read and this silence.
                 node.heartbeats.reset_baseline();
@@ -336,46 +337,48 @@ fn subjects(node: &Node) -> Vec<VerifySubject> {
     Vec::from_iter(kubelets.map(|kubelet| VerifySubject { subject, kubelet }))
 }
 
-/// The cases whose round is due. If there is one, those due within [`ROUND_SLACK`] join it.
+/// The suspicions whose round is due. If there is one, those due within [`ROUND_SLACK`] join it.
 ///
 /// If they exceed the `budget`, those that have begun come first, so that some finish. Those that have finished
 /// wait for something else, and follow those that have not begun. Nodes whose replicas are marked come after
 /// those whose replicas still get traffic, and marked Nodes come last.
-fn due_cases<'a>(view: &View<'a>, budget: usize, delay: Delay) -> Vec<(Slot, &'a Suspicion)> {
+fn due_suspicions<'a>(view: &View<'a>, budget: usize, delay: Delay) -> Vec<(Slot, &'a Suspicion)> {
     let nodes = &view.world.nodes;
     let due_by = |time| {
-        let case_of = |(slot, node): (Slot, &'a Node)| Some((slot, node.case.as_ref()?));
-        let cases = nodes.entries().filter_map(case_of);
-        cases.filter(move |(_, case)| view.verifies(case) && case.next_round_at() <= time)
+        let suspicion_of = |(slot, node): (Slot, &'a Node)| Some((slot, node.suspicion.as_ref()?));
+        let suspicions = nodes.entries().filter_map(suspicion_of);
+        suspicions.filter(move |(_, suspicion)| {
+            view.verifies(suspicion) && suspicion.next_round_at() <= time
+        })
     };
     if budget == 0 || due_by(view.now).next().is_none() {
         return Vec::new();
     }
     let mut due: Vec<_> = due_by(view.now + ROUND_SLACK).collect();
-    // A late process would not return to a finished case before its rounds expire.
+    // A late process would not return to a finished suspicion before its rounds expire.
     let finished_yield = due.len() > budget && delay.slowdown() == 1;
-    due.sort_by_cached_key(|(slot, case)| {
+    due.sort_by_cached_key(|(slot, suspicion)| {
         let node = &nodes[*slot];
-        let has_begun = (1..ROUNDS_KEPT).contains(&case.rounds().count());
+        let has_begun = (1..ROUNDS_KEPT).contains(&suspicion.rounds().count());
         (
             node.is_marked(),
             !node.is_undecided(),
             node.marks.pods().is_some(),
             finished_yield && view.has_all_rounds(node),
             !has_begun,
-            case.next_round_at(),
+            suspicion.next_round_at(),
             node.name(),
         )
     });
-    due.truncate(budget.min(CASES_PER_ROUND_MAX));
+    due.truncate(budget.min(SUSPICIONS_PER_ROUND_MAX));
     due
 }
 
 /// A silent node is verified at its profile's rate. The others only get occasional direct checks.
-fn round_interval(view: &View<'_>, node: &Node, case: &Suspicion) -> Duration {
+fn round_interval(view: &View<'_>, node: &Node, suspicion: &Suspicion) -> Duration {
     if node.is_marked() || node.objections.cut_off().is_some() {
         DIRECT_CHECK_INTERVAL
-    } else if needs_witnesses(view.now, node, case) {
+    } else if needs_witnesses(view.now, node, suspicion) {
         silent_interval(view, node)
     } else if may_go_down_soon(view, node) {
         LEFT_CHECK_INTERVAL
@@ -384,11 +387,11 @@ fn round_interval(view: &View<'_>, node: &Node, case: &Suspicion) -> Duration {
     }
 }
 
-/// The interval between the rounds of a silent node. Among many cases, a mark gets the two rounds that it
+/// The interval between the rounds of a silent node. Among many suspicions, a mark gets the two rounds that it
 /// needs instead of four, and the Nodes that wait for their delay leave room for the others.
 fn silent_interval(view: &View<'_>, node: &Node) -> Duration {
     let interval = node.profile.round_interval();
-    if view.census.undecided <= MANY_CASES {
+    if view.census.undecided <= MANY_SUSPICIONS {
         interval
     } else if node.marks.is_marking_pods() {
         Duration::from_secs(ALL_NODES_WITHIN_S as u64)
@@ -399,16 +402,17 @@ fn silent_interval(view: &View<'_>, node: &Node) -> Duration {
 }
 
 /// Whether a mark may be waiting for the next rounds.
-fn needs_witnesses(now: Moment, node: &Node, case: &Suspicion) -> bool {
-    let asked_at = case.rounds().next_back().map(Round::asked_at);
+fn needs_witnesses(now: Moment, node: &Node, suspicion: &Suspicion) -> bool {
+    let asked_at = suspicion.rounds().next_back().map(Round::asked_at);
     let is_current = |answered_at| !asked_at.is_after(answered_at);
-    if case.tls_answered_at().is_some_and(is_current) {
+    if suspicion.tls_answered_at().is_some_and(is_current) {
         return false;
     }
-    let is_suspect = case.is_accused() || !node.contact.has_left();
+    let is_suspect = suspicion.is_accused() || !node.contact.has_left();
     // The Node's mark at the end of its delay needs evidence as recent as the pods' mark did.
-    let is_recent = now.since(case.fast_since()) < FAST_ROUNDS_FOR || node.marks.is_marking_pods();
-    (is_suspect && is_recent) || case.awaits_majority(now)
+    let is_recent =
+        now.since(suspicion.fast_since()) < FAST_ROUNDS_FOR || node.marks.is_marking_pods();
+    (is_suspect && is_recent) || suspicion.awaits_majority(now)
 }
 
 /// Whether the host may follow its agent, in a shutdown or because it runs out of memory.
@@ -421,7 +425,7 @@ fn may_go_down_soon(view: &View<'_>, node: &Node) -> bool {
         _ if node.is_shutting_down() => true,
         // In a rollout, the pod is deleted first.
         Some(left_at) => view.now.since(left_at) <= ALL_LEFT_WITHIN && node.requests.is_askable(),
-        None => just_crashed && view.census.open <= FEW_CASES_MAX,
+        None => just_crashed && view.census.open <= FEW_SUSPICIONS_MAX,
     }
 }
 

@@ -16,14 +16,14 @@ use crate::interface::output::Output;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Takeover {
-    /// The nodes whose open case is flagged as that of an aggregator's host, as of the last tick.
+    /// The nodes whose open suspicion is flagged as that of an aggregator's host, as of the last tick.
     suspects: BTreeSet<NodeName>,
     /// The latest [`Output::SilentHosts`].
     reported: Vec<NodeName>,
 }
 
 impl Takeover {
-    /// Flags the cases of other aggregators' hosts. The flag outlasts the aggregator's membership,
+    /// Flags the suspicions of other aggregators' hosts. The flag outlasts the aggregator's membership,
     /// which ends within seconds of its host's failure.
     pub(crate) fn flag_hosts(
         &mut self,
@@ -33,24 +33,27 @@ impl Takeover {
         world: &mut World,
     ) {
         self.suspects.retain(|name| {
-            let case = world.nodes.get(name).and_then(|node| node.case.as_ref());
-            case.is_some_and(|case| case.hosts_aggregator())
+            let suspicion = world
+                .nodes
+                .get(name)
+                .and_then(|node| node.suspicion.as_ref());
+            suspicion.is_some_and(|suspicion| suspicion.hosts_aggregator())
         });
         let hosts: Vec<NodeName> = world.other_aggregator_hosts(me).cloned().collect();
         for name in hosts {
             let node = world.nodes.get_mut(&name);
-            if let Some(case) = node.and_then(|node| node.case.as_mut())
-                && case.flag_aggregator()
+            if let Some(suspicion) = node.and_then(|node| node.suspicion.as_mut())
+                && suspicion.flag_aggregator()
             {
                 if !leader {
-                    case.restart_rounds(now);
+                    suspicion.restart_rounds(now);
                 }
                 self.suspects.insert(name);
             }
         }
     }
 
-    /// Whether a follower has any case to verify.
+    /// Whether a follower has any suspicion to verify.
     pub(crate) fn has_suspects(&self) -> bool {
         !self.suspects.is_empty()
     }
@@ -90,8 +93,8 @@ pub(crate) fn leads_from_silent_host(view: &View<'_>) -> bool {
 /// Whether the node's own failure can explain an election or an API outage, so that neither delays
 /// its mark. This aggregator must have verified it for the whole failure threshold.
 pub(crate) fn explains_disruption(now: Moment, node: &Node, step: Step) -> bool {
-    node.case.as_ref().is_some_and(|case| {
-        (case.hosts_aggregator() || node.control_plane)
-            && now.since(case.fast_since()) >= node.profile.timing(step).threshold
+    node.suspicion.as_ref().is_some_and(|suspicion| {
+        (suspicion.hosts_aggregator() || node.control_plane)
+            && now.since(suspicion.fast_since()) >= node.profile.timing(step).threshold
     })
 }

@@ -28,7 +28,7 @@ pub(crate) fn choose(world: &World, node: &Node, turn: usize) -> Vec<MemberKey> 
             outside.entry(zone).or_default().push(key);
         }
     }
-    let asked = |key: &MemberKey| node.case.as_ref()?.asked_last(*key);
+    let asked = |key: &MemberKey| node.suspicion.as_ref()?.asked_last(*key);
     let in_turn = |keys: &mut Vec<MemberKey>| {
         // The rotation breaks ties differently in each round.
         rotate(keys, turn);
@@ -107,14 +107,14 @@ fn candidates(world: &World, node: &Node) -> BTreeSet<MemberKey> {
 }
 
 /// The members that have or had a path to a node: its current observers, its former ones during the
-/// case, and its accusers. A member that the mesh declared down is no longer an observer, but may be
+/// suspicion, and its accusers. A member that the mesh declared down is no longer an observer, but may be
 /// the only one that reaches the node.
 fn observers(node: &Node) -> impl Iterator<Item = MemberKey> + '_ {
-    let of_case = node.case.iter().flat_map(|case| {
-        let accusers = case.accusers().map(|(accuser, _)| accuser);
-        accusers.chain(case.asked())
+    let of_suspicion = node.suspicion.iter().flat_map(|suspicion| {
+        let accusers = suspicion.accusers().map(|(accuser, _)| accuser);
+        accusers.chain(suspicion.asked())
     });
-    let observers = node.observers.members.iter().copied().chain(of_case);
+    let observers = node.observers.members.iter().copied().chain(of_suspicion);
     observers.filter(|key| *key != node.seen.key)
 }
 

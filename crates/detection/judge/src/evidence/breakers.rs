@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 
 use swimlet_protocol::Moment;
 
-use crate::constants::{GRADED_WITHIN, IN_TREE_GRACE};
+use crate::constants::{IN_TREE_GRACE, MASS_FAILURE_WITHIN};
 use crate::evidence::nodes::Nodes;
 use crate::evidence::pools::Pools;
 use crate::evidence::state::Node;
 use crate::evidence::world::Census;
 use crate::interface::input::SeenShare;
-use crate::interface::output::{Brake, Brakes, Notice};
+use crate::interface::output::{Breaker, BreakerStatus, Notice};
 use crate::interface::verdict::{Rule, Verdict};
 use crate::time::Happened;
 
@@ -32,9 +32,9 @@ pub(crate) struct Breakers {
     /// When this aggregator last saw a majority again after seeing a minority.
     quorum_regained_at: Option<Moment>,
     /// The breakers that were last reported as tripped.
-    tripped: BTreeSet<Brake>,
+    tripped: BTreeSet<Breaker>,
     /// Those of them that unplanned failures alone would have tripped.
-    unplanned: BTreeSet<Brake>,
+    unplanned: BTreeSet<Breaker>,
     /// When the zone-confirmation breaker was last reported as tripped.
     zone_confirmation_since: Moment,
 }
@@ -119,32 +119,32 @@ impl Breakers {
         let minority = if warmed_up {
             census.seen.of > 0 && !census.seen.is_majority()
         } else {
-            self.tripped.contains(&Brake::Minority)
+            self.tripped.contains(&Breaker::Quorum)
         };
         // In a partial partition the count crosses its threshold with every answer.
-        let zone_confirmation = if self.tripped.contains(&Brake::Graded) {
+        let zone_confirmation = if self.tripped.contains(&Breaker::ZoneConfirmation) {
             census.is_confirmed_mass_failure()
-                || now.since(self.zone_confirmation_since) < GRADED_WITHIN
+                || now.since(self.zone_confirmation_since) < MASS_FAILURE_WITHIN
                 || suppressed_by(Rule::BrakeGraded)
         } else {
             self.zone_confirmation_since = now;
             census.is_confirmed_mass_failure()
         };
         let states = [
-            (Brake::Minority, minority),
-            (Brake::Share, suppressed_by(Rule::PoolLimit)),
-            (Brake::Graded, zone_confirmation),
-            (Brake::CoveredByNone, self.uninstalled),
+            (Breaker::Quorum, minority),
+            (Breaker::PoolLimit, suppressed_by(Rule::PoolLimit)),
+            (Breaker::ZoneConfirmation, zone_confirmation),
+            (Breaker::AgentsLeft, self.uninstalled),
         ];
         let mut notices = Vec::new();
-        for (brake, on) in states {
-            if on && self.tripped.insert(brake) {
-                notices.push(Notice::BrakeOn { brake });
-                if brake == Brake::CoveredByNone {
+        for (breaker, on) in states {
+            if on && self.tripped.insert(breaker) {
+                notices.push(Notice::BrakeOn { breaker });
+                if breaker == Breaker::AgentsLeft {
                     notices.push(Notice::CoveredByNone { left: census.left });
                 }
-            } else if !on && self.tripped.remove(&brake) {
-                notices.push(Notice::BrakeOff { brake });
+            } else if !on && self.tripped.remove(&breaker) {
+                notices.push(Notice::BrakeOff { breaker });
             }
         }
         self.attribute(now, census, nodes);
@@ -162,18 +162,20 @@ impl Breakers {
             (node.last().verdict, node.last().rule) == (Verdict::Withheld, Rule::PoolLimit)
                 && !node.is_excused()
         };
-        let is_unplanned = |brake: &Brake| match brake {
-            Brake::Minority => rest.seen.of > 0 && !rest.seen.is_majority(),
-            Brake::Share => nodes.values().any(is_limited),
-            Brake::Graded => before.contains(brake) || rest.is_confirmed_mass_failure(),
-            Brake::CoveredByNone => rest.all_left(before.contains(brake)),
+        let is_unplanned = |breaker: &Breaker| match breaker {
+            Breaker::Quorum => rest.seen.of > 0 && !rest.seen.is_majority(),
+            Breaker::PoolLimit => nodes.values().any(is_limited),
+            Breaker::ZoneConfirmation => {
+                before.contains(breaker) || rest.is_confirmed_mass_failure()
+            }
+            Breaker::AgentsLeft => rest.all_left(before.contains(breaker)),
         };
         self.unplanned = self.tripped.iter().copied().filter(is_unplanned).collect();
     }
 
     /// Whether the breaker has tripped only because of planned work.
-    pub(crate) fn is_planned(&self, brake: Brake) -> bool {
-        self.tripped.contains(&brake) && !self.unplanned.contains(&brake)
+    pub(crate) fn is_planned(&self, breaker: Breaker) -> bool {
+        self.tripped.contains(&breaker) && !self.unplanned.contains(&breaker)
     }
 
     /// Makes [`Self::take_notices`] report every tripped breaker again.
@@ -181,17 +183,17 @@ impl Breakers {
         self.tripped.clear();
     }
 
-    pub(crate) fn status(&self, census: &Census) -> Brakes {
-        Brakes {
-            minority: self.tripped.contains(&Brake::Minority),
-            share: self.tripped.contains(&Brake::Share),
-            graded: self.tripped.contains(&Brake::Graded),
-            covered_by_none: self.tripped.contains(&Brake::CoveredByNone),
+    pub(crate) fn status(&self, census: &Census) -> BreakerStatus {
+        BreakerStatus {
+            quorum: self.tripped.contains(&Breaker::Quorum),
+            pool_limit: self.tripped.contains(&Breaker::PoolLimit),
+            zone_confirmation: self.tripped.contains(&Breaker::ZoneConfirmation),
+            agents_left: self.tripped.contains(&Breaker::AgentsLeft),
             paused: self.paused,
             seen: census.seen,
             unknown: census.unknown,
             monitored: census.monitored,
-            fell: census.silence_confirmed,
+            failed_recently: census.silence_confirmed,
         }
     }
 }

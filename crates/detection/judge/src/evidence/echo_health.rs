@@ -11,8 +11,8 @@ use std::time::Duration;
 use swimlet_protocol::{Moment, Zone};
 
 use crate::constants::{
-    API_SERVER_LOST_FOR, ECHO_GAP_ELECTION, ECHO_GAP_MAX, ECHO_WITHIN, GRADED_WITHIN, HEARD_WITHIN,
-    REQUEST_BURST, SAMPLE_MIN,
+    API_SERVER_LOST_FOR, ECHO_GAP_ELECTION, ECHO_GAP_MAX, ECHO_WITHIN, HEARD_WITHIN,
+    MASS_FAILURE_WITHIN, REQUEST_BURST, SAMPLE_MIN,
 };
 use crate::evidence::echo::Echo;
 use crate::evidence::nodes::Nodes;
@@ -63,8 +63,8 @@ struct Sample {
     unanswered: Vec<Moment>,
     /// When the open requests through Nodes were made, in order.
     open_through_node: Vec<Moment>,
-    /// When the latest case was opened whose kubelet has echoed since.
-    live_case_opened_at: Option<Moment>,
+    /// When the latest suspicion was opened whose kubelet has echoed since.
+    live_suspicion_opened_at: Option<Moment>,
 }
 
 impl EchoHealth {
@@ -153,7 +153,7 @@ impl EchoHealth {
     /// Reads the outcome of the requests through the Nodes that peers do not miss. Their failure excuses nothing
     /// while many suspects ignore accepted requests: what fails the controls may also fail those echoes.
     pub(crate) fn check_node_controls(&mut self, now: Moment, nodes: &Nodes) {
-        let reachable = || nodes.values().filter(|node| node.case.is_none());
+        let reachable = || nodes.values().filter(|node| node.suspicion.is_none());
         let is_pending = |node: &&Node| node.node_requests.pending_since().is_some();
         self.node_controls_fail = reachable().any(|node| node.node_requests.is_denied(now))
             && !reachable().any(|node| is_pending(&node))
@@ -225,7 +225,7 @@ impl EchoHealth {
         self.confirmed_at.since(restart.unwrap_or(since))
     }
 
-    /// Collects each zone's sample from the open cases.
+    /// Collects each zone's sample from the open suspicions.
     pub(crate) fn take_samples(&mut self, now: Moment, nodes: &Nodes) {
         let mut samples = BTreeMap::<Zone, Sample>::new();
         for node in nodes.values() {
@@ -238,7 +238,8 @@ impl EchoHealth {
             }
             let sample = samples.entry(node.seen.zone.clone()).or_default();
             if node.echoed_since(opened) {
-                sample.live_case_opened_at = Some(sample.live_case_opened_at.at_least(opened));
+                sample.live_suspicion_opened_at =
+                    Some(sample.live_suspicion_opened_at.at_least(opened));
                 continue;
             }
             if through_pod && node.requests.is_bound() && !self.is_in_transit(now, node) {
@@ -256,8 +257,9 @@ impl EchoHealth {
     /// Discards the pods' samples until a whole burst of suspects has been asked. A slow API server must not
     /// leave a node to a sample that the rate limit would have let answer for itself.
     pub(crate) fn await_burst(&mut self, nodes: &Nodes) {
-        let was_asked =
-            |node: &&Node| node.case.is_some() && node.requests.asked_at() >= node.suspected_at();
+        let was_asked = |node: &&Node| {
+            node.suspicion.is_some() && node.requests.asked_at() >= node.suspected_at()
+        };
         if nodes.values().filter(was_asked).count() < REQUEST_BURST as usize {
             self.samples
                 .values_mut()
@@ -293,7 +295,9 @@ impl EchoHealth {
     ) -> Option<Moment> {
         let opened = node.suspected_at()?;
         let sample = self.samples.get(&node.seen.zone)?;
-        let alive = sample.live_case_opened_at.is_within(opened, GRADED_WITHIN);
+        let alive = sample
+            .live_suspicion_opened_at
+            .is_within(opened, MASS_FAILURE_WITHIN);
         if asked_at >= Some(opened) || alive {
             return None;
         }

@@ -23,14 +23,14 @@ pub(crate) struct HeartbeatTrack {
     lease: Lease,
     /// Since when uninterrupted reads have shown the Lease unchanged.
     lease_still_since: Option<Moment>,
-    /// The Lease's fingerprint and `lease_still_since` from the previous case. If the Lease is
-    /// still the same, the silence continues from there, even if cases were closed in between.
+    /// The Lease's fingerprint and `lease_still_since` from the previous suspicion. If the Lease is
+    /// still the same, the silence continues from there, even if suspicions were closed in between.
     earlier: Option<(u64, Moment)>,
     /// When the last successful read was requested, and when it was answered.
     read: Option<(Moment, Moment)>,
     /// When the read in flight was requested.
     asked_at: Option<Moment>,
-    /// Whether the read in flight predates the case, so that its result must be ignored.
+    /// Whether the read in flight predates the suspicion, so that its result must be ignored.
     outdated: bool,
     /// When the latest read failed or timed out.
     failed_at: Option<Moment>,
@@ -77,8 +77,8 @@ impl HeartbeatTrack {
         }
     }
 
-    /// Discards earlier Lease reads when a case opens. A change since such a read may predate the
-    /// case, and must not count as a heartbeat.
+    /// Discards earlier Lease reads when a suspicion opens. A change since such a read may predate the
+    /// suspicion, and must not count as a heartbeat.
     pub(crate) fn reset_baseline(&mut self) {
         if let (Lease::Seen { fingerprint, .. }, Some(since)) = (self.lease, self.lease_still_since)
         {

@@ -18,7 +18,7 @@ pub(crate) struct Slot(usize);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Nodes {
     by_name: BTreeMap<NodeName, Slot>,
-    /// Each tick looks up every accuser and verifier of every case here.
+    /// Each tick looks up every accuser and verifier of every suspicion here.
     by_key: HashMap<MemberKey, Slot, BuildHasherDefault<DefaultHasher>>,
     slots: Vec<Option<Node>>,
     free: Vec<usize>,

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use swimlet_protocol::{Moment, NodeName};
 
-use crate::constants::{TAKEN_BACK_EXCUSED_WITHIN, TAKEN_BACK_KEPT};
+use crate::constants::{REVERT_EXCUSED_WITHIN, REVERTS_KEPT};
 use crate::interface::output::Notice;
 
-/// The latest [`TAKEN_BACK_KEPT`] reverted marks, oldest first.
+/// The latest [`REVERTS_KEPT`] reverted marks, oldest first.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reverts {
     recent: VecDeque<Revert>,
@@ -22,7 +22,7 @@ struct Revert {
 
 impl Reverts {
     pub(crate) fn record(&mut self, now: Moment, node: NodeName) {
-        if self.recent.len() >= TAKEN_BACK_KEPT {
+        if self.recent.len() >= REVERTS_KEPT {
             self.recent.pop_front();
         }
         self.recent.push_back(Revert { at: now, node });
@@ -31,7 +31,7 @@ impl Reverts {
     /// Drops the latest reverts of a node that a peer has reached. After a reboot, the kubelet is
     /// often back before the agent.
     pub(crate) fn dismiss(&mut self, now: Moment, node: &NodeName) {
-        let too_old = |revert: &Revert| now.since(revert.at) > TAKEN_BACK_EXCUSED_WITHIN;
+        let too_old = |revert: &Revert| now.since(revert.at) > REVERT_EXCUSED_WITHIN;
         self.recent
             .retain(|revert| revert.node != *node || too_old(revert));
     }
@@ -49,7 +49,7 @@ impl Reverts {
 
     /// Returns one notice for each revert that is too old to be dismissed.
     pub(crate) fn take_notices(&mut self, now: Moment) -> Vec<Notice> {
-        let is_due = |revert: &mut Revert| now.since(revert.at) > TAKEN_BACK_EXCUSED_WITHIN;
+        let is_due = |revert: &mut Revert| now.since(revert.at) > REVERT_EXCUSED_WITHIN;
         let due = std::iter::from_fn(|| self.recent.pop_front_if(is_due));
         due.map(|it| Notice::TakenBack { node: it.node }).collect()
     }

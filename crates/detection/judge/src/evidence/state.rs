@@ -14,7 +14,7 @@ pub(crate) use self::marks::{Marks, PodMark, Progress, Write, WriteState};
 pub(crate) use self::objections::{CutOff, Objections};
 pub(crate) use self::restore::Restore;
 use crate::constants::{
-    ECHO_WITHIN, GRADED_WITHIN, HEARD_WITHIN, HEARTBEAT_LOOK, LEASE_READ_INTERVAL,
+    ECHO_WITHIN, HEARD_WITHIN, HEARTBEAT_LOOK, LEASE_READ_INTERVAL, MASS_FAILURE_WITHIN,
     RENEWAL_SEEN_WITHIN, REVERTS_WITHIN, SHUTDOWN_STALE_AFTER, SPARED_FOR,
 };
 use crate::evidence::echo::EchoTrack;
@@ -46,8 +46,8 @@ pub(crate) struct Node {
 
     // Evidence from the mesh.
     pub(crate) contact: Contact,
-    /// The open case, if any.
-    pub(crate) case: Option<Suspicion>,
+    /// The open suspicion, if any.
+    pub(crate) suspicion: Option<Suspicion>,
     pub(crate) checks: SelfChecks,
     pub(crate) proof: ProofCheck,
 
@@ -86,7 +86,7 @@ pub(crate) struct Node {
     /// When to tell operators that its agent is missing, if that may still be starting.
     pub(crate) agent_notice_at: Option<Moment>,
     /// When operators were told that its kubelet had reverted a mark.
-    pub(crate) taken_back_at: Option<Moment>,
+    pub(crate) revert_reported_at: Option<Moment>,
     unproven_since: Option<Moment>,
     /// Whether it has counted towards a shared cause since then.
     pub(crate) has_shared_a_cause: bool,
@@ -94,7 +94,7 @@ pub(crate) struct Node {
     pub(crate) lost_agent_and_kubelet_at: Option<Moment>,
     /// When its agent was last silent, although it had not left and its kubelet had answered.
     pub(crate) lost_only_agent_at: Option<Moment>,
-    /// When the latest case was opened, unless the agent had left gracefully.
+    /// When the latest suspicion was opened, unless the agent had left gracefully.
     pub(crate) agent_vanished_at: Option<Moment>,
     last: LastVerdict,
 }
@@ -129,7 +129,7 @@ impl Node {
             control_plane: false,
             observers: Observers::default(),
             contact,
-            case: None,
+            suspicion: None,
             checks: SelfChecks::default(),
             proof: ProofCheck::default(),
             heartbeats: HeartbeatTrack::new(now),
@@ -151,7 +151,7 @@ impl Node {
             pod_order: PodOrder::default(),
             awaits: Awaits::Evidence,
             agent_notice_at: None,
-            taken_back_at: None,
+            revert_reported_at: None,
             unproven_since: None,
             has_shared_a_cause: false,
             lost_agent_and_kubelet_at: None,
@@ -181,8 +181,8 @@ impl Node {
     pub(crate) fn track_shutdown(&mut self, now: Moment) {
         let shutdown = Lifecycle::GracefulNodeShutdownInProgress;
         if self.seen.lifecycle.contains(&shutdown) {
-            if let (None, Some(case)) = (self.shutdown_announced_at, &mut self.case) {
-                case.verify_by(now);
+            if let (None, Some(suspicion)) = (self.shutdown_announced_at, &mut self.suspicion) {
+                suspicion.verify_by(now);
             }
             self.shutdown_announced_at.get_or_insert(now);
         } else if !self.is_unknown() {
@@ -197,15 +197,18 @@ impl Node {
         self.planned_since = self.seen.plan().map(|_| self.planned_since.unwrap_or(now));
     }
 
-    /// Records that the agent answered a member at `at`. That closes the case, unless a member has
+    /// Records that the agent answered a member at `at`. That closes the suspicion, unless a member has
     /// missed it since. Returns the observers whose reports were false.
     pub(crate) fn hear(&mut self, at: Moment) -> Vec<MemberKey> {
         self.contact.rejoin();
         self.contact.hear(at);
         self.contact.record_packet(at);
-        let refuted = self.case.as_mut().map(|case| case.record_answer(at));
-        if !self.case.as_ref().is_some_and(Suspicion::is_accused) {
-            self.case = None;
+        let refuted = self
+            .suspicion
+            .as_mut()
+            .map(|suspicion| suspicion.record_answer(at));
+        if !self.suspicion.as_ref().is_some_and(Suspicion::is_accused) {
+            self.suspicion = None;
             self.objections.trust_witnesses();
         }
         refuted.unwrap_or_default()
@@ -222,24 +225,24 @@ impl Node {
             // An agent that was cut off before this process started still counts as unheard.
             self.contact.hear(at);
         }
-        if let Some(case) = &mut self.case {
-            case.forget_full_rounds();
+        if let Some(suspicion) = &mut self.suspicion {
+            suspicion.forget_full_rounds();
         }
     }
 
-    /// Returns the node's case, which is opened if there is none.
-    pub(crate) fn open_case(&mut self, now: Moment) -> &mut Suspicion {
-        if self.case.is_none() {
+    /// Returns the node's suspicion, which is opened if there is none.
+    pub(crate) fn open_suspicion(&mut self, now: Moment) -> &mut Suspicion {
+        if self.suspicion.is_none() {
             self.heartbeats.reset_baseline();
             self.agent_vanished_at = (!self.contact.has_left()).then_some(now);
         }
-        self.case.get_or_insert_with(|| Suspicion::new(now))
+        self.suspicion.get_or_insert_with(|| Suspicion::new(now))
     }
 
-    /// Discards the rounds of the node's case, if it has one, and verifies it again.
+    /// Discards the rounds of the node's suspicion, if it has one, and verifies it again.
     pub(crate) fn restart_rounds(&mut self, now: Moment) {
-        if let Some(case) = &mut self.case {
-            case.restart_rounds(now);
+        if let Some(suspicion) = &mut self.suspicion {
+            suspicion.restart_rounds(now);
         }
     }
 
@@ -252,8 +255,8 @@ impl Node {
         if let Some(left_at) = self.contact.left_at() {
             self.contact.leave((left_at + missed).min(now));
         }
-        if let Some(case) = &mut self.case {
-            case.resume(now, missed);
+        if let Some(suspicion) = &mut self.suspicion {
+            suspicion.resume(now, missed);
         }
     }
 
@@ -264,7 +267,10 @@ impl Node {
         self.has_shared_a_cause &= since.is_some();
         self.lost_agent_and_kubelet_at = since.and(self.lost_agent_and_kubelet_at);
         // A change since an old Lease read may predate the loss of proof.
-        if is_new && self.case.is_none() && !self.heartbeats.was_read_within(now, HEARTBEAT_LOOK) {
+        if is_new
+            && self.suspicion.is_none()
+            && !self.heartbeats.was_read_within(now, HEARTBEAT_LOOK)
+        {
             self.heartbeats.reset_baseline();
         }
     }
@@ -310,20 +316,20 @@ impl Node {
         self.unproven_since.is_some()
     }
 
-    /// When the open case was opened.
+    /// When the open suspicion was opened.
     pub(crate) fn suspected_at(&self) -> Option<Moment> {
-        self.case.as_ref().map(Suspicion::opened_at)
+        self.suspicion.as_ref().map(Suspicion::opened_at)
     }
 
     /// When two hosts first confirmed that the node is silent.
     pub(crate) fn confirmed_at(&self) -> Option<Moment> {
-        self.case.as_ref()?.confirmed_at()
+        self.suspicion.as_ref()?.confirmed_at()
     }
 
     /// Since when verifiers have found the agent silent, and the kubelet's port at best accepting connections. An
     /// agent that has left is not silent.
     pub(crate) fn hangs_since(&self) -> Option<Moment> {
-        let since = self.case.as_ref()?.accepts_only_since()?;
+        let since = self.suspicion.as_ref()?.accepts_only_since()?;
         (!self.contact.has_left()).then(|| self.contact.heard_at().at_least(since))
     }
 
@@ -343,9 +349,10 @@ impl Node {
 
     /// Whether the agent was heard recently and no member misses it.
     pub(crate) fn is_alive(&self, now: Moment) -> bool {
-        let misses_agent = |case: &Suspicion| case.is_accused() || case.host_answered();
+        let misses_agent =
+            |suspicion: &Suspicion| suspicion.is_accused() || suspicion.host_answered();
         !self.contact.has_left()
-            && !self.case.as_ref().is_some_and(misses_agent)
+            && !self.suspicion.as_ref().is_some_and(misses_agent)
             && self.contact.heard_at().is_within(now, HEARD_WITHIN)
     }
 
@@ -443,9 +450,9 @@ impl Node {
         self.status() == Some(ReadyStatus::Unknown)
     }
 
-    /// When a peer last reached the agent, or the kubelet's port during the open case.
+    /// When a peer last reached the agent, or the kubelet's port during the open suspicion.
     pub(crate) fn reached_at(&self) -> Option<Moment> {
-        let tls_answered_at = self.case.as_ref().and_then(Suspicion::tls_answered_at);
+        let tls_answered_at = self.suspicion.as_ref().and_then(Suspicion::tls_answered_at);
         latest([self.contact.heard_at(), tls_answered_at])
     }
 
@@ -462,8 +469,8 @@ impl Node {
     /// Whether a member reports the agent silent, and the host has not answered on its kubelet
     /// port.
     pub(crate) fn is_missed(&self) -> bool {
-        let case = self.case.as_ref();
-        case.is_some_and(|case| case.is_accused() && !case.host_answered())
+        let suspicion = self.suspicion.as_ref();
+        suspicion.is_some_and(|suspicion| suspicion.is_accused() && !suspicion.host_answered())
     }
 
     /// Whether reports from this host about `subject` count.
@@ -481,8 +488,8 @@ impl Node {
     /// Whether the node failed within the last minute. An unconfirmed failure counts too, so that the
     /// first node of a mass failure is not marked before the others are confirmed.
     pub(crate) fn failed_recently(&self, now: Moment) -> bool {
-        self.confirmed_at().is_within(now, GRADED_WITHIN)
-            || (self.is_missed() && self.suspected_at().is_within(now, GRADED_WITHIN))
+        self.confirmed_at().is_within(now, MASS_FAILURE_WITHIN)
+            || (self.is_missed() && self.suspected_at().is_within(now, MASS_FAILURE_WITHIN))
     }
 
     /// Whether the node became unreachable within the last minute, and its kubelet has renewed its
@@ -491,13 +498,13 @@ impl Node {
         self.suspected_at().is_some_and(|since| {
             (self.heartbeats.last_renewal().is_after(since) || self.echoed_since(since))
                 && self.confirmed_at().is_some()
-                && now.since(since) <= GRADED_WITHIN
+                && now.since(since) <= MASS_FAILURE_WITHIN
         })
     }
 
-    /// Whether the node has an open case, a failing self-check, an unfinished write or an order for its pods.
+    /// Whether the node has an open suspicion, a failing self-check, an unfinished write or an order for its pods.
     pub(crate) fn needs_evaluation(&self) -> bool {
-        self.case.is_some()
+        self.suspicion.is_some()
             || self.checks.is_failing()
             || self.marks.is_in_progress()
             || self.pod_order != PodOrder::Leave
@@ -583,9 +590,9 @@ impl Node {
         if since > made_at + ECHO_WITHIN + LEASE_READ_INTERVAL * u32::from(is_polled) {
             return None;
         }
-        // A request from before peers lost the node is no evidence for that loss. The case's own age
+        // A request from before peers lost the node is no evidence for that loss. The suspicion's own age
         // would not do: a new leader may open it later than its predecessor did.
-        match self.case {
+        match self.suspicion {
             Some(_) => Some(self.reached_at().at_least(since)),
             None => Some(since),
         }

@@ -1,4 +1,4 @@
-//! An open case: the members that report a node silent, and the results of verification.
+//! An open suspicion: the members that report a node silent, and the results of verification.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -14,11 +14,11 @@ use crate::interface::switches::Switches;
 use crate::interface::table::Port;
 use crate::time::Happened;
 
-/// The maximum number of verifiers remembered per case: all observers, accusers and aggregators,
+/// The maximum number of verifiers remembered per suspicion: all observers, accusers and aggregators,
 /// and a replacement for each.
 const ASKED_KEPT: usize = 2 * (OBSERVERS_MAX + ACCUSERS_MAX + AGGREGATORS_MAX);
 
-/// An open case about one node. It is dropped when the agent answers.
+/// An open suspicion about one node. It is dropped when the agent answers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Suspicion {
     opened_at: Moment,
@@ -45,13 +45,13 @@ pub(crate) struct Suspicion {
     accepts_only_since: Option<Moment>,
     /// When the kubelet's port last answered over TLS.
     tls_answered_at: Option<Moment>,
-    /// When the kubelet first answered during this case, on its port or by an echo.
+    /// When the kubelet first answered during this suspicion, on its port or by an echo.
     kubelet_answered_at: Option<Moment>,
     /// When a mark was last waiting for nothing but the quorum check.
     awaited_majority_at: Option<Moment>,
-    /// It only grows until the case closes, so that zone confirmation does not expire after a minute.
+    /// It only grows until the suspicion closes, so that zone confirmation does not expire after a minute.
     extent: Extent,
-    /// Whether another aggregator has run on the node during this case.
+    /// Whether another aggregator has run on the node during this suspicion.
     hosts_aggregator: bool,
 }
 
@@ -185,12 +185,12 @@ impl Suspicion {
     }
 
     /// The accusers whose own probes fail, and not only those that verification requested.
-    pub(crate) fn claimants(&self) -> impl Iterator<Item = MemberKey> + '_ {
-        let claimants = self
+    pub(crate) fn reporting_observers(&self) -> impl Iterator<Item = MemberKey> + '_ {
+        let reporting_observers = self
             .accusers
             .iter()
             .filter(|(_, accuser)| accuser.is_observer);
-        claimants.map(|(key, _)| *key)
+        reporting_observers.map(|(key, _)| *key)
     }
 
     pub(crate) fn is_accused(&self) -> bool {
@@ -204,13 +204,13 @@ impl Suspicion {
     }
 
     /// Like [`Self::accuse`], for an observer's own probes.
-    pub(crate) fn claim(&mut self, accuser: MemberKey, since: Moment) -> bool {
+    pub(crate) fn record_report(&mut self, accuser: MemberKey, since: Moment) -> bool {
         let (known, room) = self.note_accuser(accuser, since);
         known.is_observer = true;
         room
     }
 
-    /// Evicts the least recently active accuser if the map is full. In a case that lasts for days,
+    /// Evicts the least recently active accuser if the map is full. In a suspicion that lasts for days,
     /// the first accusers may have left the cluster.
     fn note_accuser(&mut self, accuser: MemberKey, since: Moment) -> (&mut Accuser, bool) {
         let room = self.accusers.len() < ACCUSERS_MAX || self.accusers.contains_key(&accuser);
@@ -328,8 +328,8 @@ impl Suspicion {
             .accusers
             .extract_if(.., |_, accuser| accuser.since <= at);
         let was_false = self.confirmed_at.is_none();
-        let claimants = refuted.filter(|(_, accuser)| was_false && accuser.is_observer);
-        claimants.map(|(accuser, _)| accuser).collect()
+        let reporting_observers = refuted.filter(|(_, accuser)| was_false && accuser.is_observer);
+        reporting_observers.map(|(accuser, _)| accuser).collect()
     }
 
     /// Records a packet from the kubelet's port in the round from `asked_at`, which ends the silence.
@@ -403,7 +403,7 @@ impl Suspicion {
     }
 
     /// Returns to the full rate if a direct check from `asked_at` found the node silent, and returns
-    /// whether it did. An answer that arrives after the next round was sent belongs to a case at that
+    /// whether it did. An answer that arrives after the next round was sent belongs to a suspicion at that
     /// rate already.
     pub(crate) fn resume_full_rate(&mut self, asked_at: Moment, interval: Duration) -> bool {
         let alive_until = self.tls_answered_at.unwrap_or(self.opened_at);

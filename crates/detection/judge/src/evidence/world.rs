@@ -7,8 +7,9 @@ use std::sync::OnceLock;
 use swimlet_protocol::{MemberKey, Moment, NodeName, Zone};
 
 use crate::constants::{
-    ALL_LEFT_SHARE, ALL_LEFT_WITHIN, GRADED_NODES_MIN, GRADED_SHARE, GRADED_WITHIN, HANG_LIMIT,
-    QUORUM_CHECK_ERRORS, QUORUM_CHECK_FRESH, QUORUM_CHECK_NODES, WITNESSES_MIN, WITNESSES_WANTED,
+    ALL_LEFT_SHARE, ALL_LEFT_WITHIN, HANG_LIMIT, MASS_FAILURE_NODES_MIN, MASS_FAILURE_SHARE,
+    MASS_FAILURE_WITHIN, QUORUM_CHECK_ERRORS, QUORUM_CHECK_FRESH, QUORUM_CHECK_NODES,
+    WITNESSES_MIN, WITNESSES_WANTED,
 };
 use crate::evidence::nodes::{Nodes, Slot};
 use crate::evidence::state::{Contact, Node};
@@ -80,7 +81,7 @@ pub(crate) struct Census {
     pub(crate) left: usize,
     /// The number of agents that left gracefully within [`ALL_LEFT_WITHIN`].
     pub(crate) left_recently: usize,
-    /// The number of nodes that need evaluation, such as those with an open case.
+    /// The number of nodes that need evaluation, such as those with an open suspicion.
     pub(crate) open: usize,
     /// The number of nodes that peers miss, and that are not marked yet.
     pub(crate) undecided: usize,
@@ -210,12 +211,12 @@ impl World {
             .kubelets()
             .filter_map(|socket| self.sockets.get(&socket));
         for key in listing.flatten() {
-            if let Some(case) = self
+            if let Some(suspicion) = self
                 .nodes
                 .by_key_mut(*key)
-                .and_then(|node| node.case.as_mut())
+                .and_then(|node| node.suspicion.as_mut())
             {
-                case.forget_tls_answer();
+                suspicion.forget_tls_answer();
             }
         }
     }
@@ -270,7 +271,8 @@ impl World {
                 census.several_zones = *zone.get_or_insert(&node.seen.zone) != &node.seen.zone;
             }
             let within = |at: Option<Moment>, window| at.is_within(now, window);
-            census.silence_confirmed += usize::from(within(node.confirmed_at(), GRADED_WITHIN));
+            census.silence_confirmed +=
+                usize::from(within(node.confirmed_at(), MASS_FAILURE_WITHIN));
             census.failed_recently += usize::from(node.failed_recently(now));
             census.renewed += usize::from(node.is_cut_off_from_peers(now));
             census.left_recently += usize::from(within(node.contact.left_at(), ALL_LEFT_WITHIN));
@@ -334,7 +336,7 @@ impl Census {
             let has_left = node.contact.has_left();
             subtract(
                 &mut rest.silence_confirmed,
-                node.confirmed_at().is_within(now, GRADED_WITHIN),
+                node.confirmed_at().is_within(now, MASS_FAILURE_WITHIN),
             );
             subtract(
                 &mut rest.left_recently,
@@ -419,7 +421,7 @@ impl Census {
 
 /// Whether `nodes` are more than a tenth of `all`, and at least three.
 pub(crate) fn is_many(nodes: usize, all: usize) -> bool {
-    nodes >= GRADED_NODES_MIN && GRADED_SHARE.exceeded_by(nodes, all)
+    nodes >= MASS_FAILURE_NODES_MIN && MASS_FAILURE_SHARE.exceeded_by(nodes, all)
 }
 
 #[cfg(test)]

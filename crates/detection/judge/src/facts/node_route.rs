@@ -18,7 +18,7 @@ impl View<'_> {
     /// Whether requests through the Node are on, and nothing faster will show if its kubelet lives: a
     /// default Lease, or witnesses of the end of an announced shutdown.
     pub(crate) fn may_ask_through_node(&self, node: &Node) -> bool {
-        let port = node.case.as_ref().and_then(Suspicion::port);
+        let port = node.suspicion.as_ref().and_then(Suspicion::port);
         let has_shut_down = node.is_shutting_down()
             && port == Some(Port::Silent)
             && self.peers(node).reachability != Reachability::Unverifiable;
@@ -45,7 +45,7 @@ impl View<'_> {
 
     /// A request from `asked_at` counts from the last proof of life, and a TLS answer is one here.
     pub(crate) fn node_silence(&self, node: &Node, asked_at: Moment) -> Option<Silence> {
-        let tls_answered_at = node.case.as_ref().and_then(Suspicion::tls_answered_at);
+        let tls_answered_at = node.suspicion.as_ref().and_then(Suspicion::tls_answered_at);
         let proof_ended_at = self.missing_proof(node)?.silence.began();
         let since = tls_answered_at.at_least(asked_at.max(proof_ended_at));
         Some(self.after_stalled_watch(node, since))

@@ -68,7 +68,7 @@ pub(crate) struct Peers {
     pub(crate) hung_host: Option<Silence>,
     /// Its kubelet port is dead, and its agent has answered no verifier for 5 s.
     pub(crate) has_lost_agent_and_kubelet: bool,
-    /// The time in which the node has had an open case.
+    /// The time in which the node has had an open suspicion.
     pub(crate) suspected: Option<Silence>,
     /// Its verification began less than 5 s ago.
     pub(crate) is_verification_new: bool,
@@ -91,14 +91,16 @@ impl Peers {
 impl View<'_> {
     pub(crate) fn peers(&self, node: &Node) -> Peers {
         let timeout = node.profile.timing(Step::Replicas).threshold + UNVERIFIABLE_AFTER;
-        let reachability = match &node.case {
+        let reachability = match &node.suspicion {
             _ if !node.had_agent(self.now) => Reachability::NoAgent,
             None if node.contact.heard_at().is_some() => Reachability::AgentAnswers,
             None => Reachability::TooEarly,
-            Some(case) => match case.port() {
-                Some(port) => return self.verified(node, case, port),
+            Some(suspicion) => match suspicion.port() {
+                Some(port) => return self.verified(node, suspicion, port),
                 None if node.contact.has_left() => Reachability::AgentLeft,
-                None if self.now.since(case.fast_since()) >= timeout => Reachability::Unverifiable,
+                None if self.now.since(suspicion.fast_since()) >= timeout => {
+                    Reachability::Unverifiable
+                }
                 None => Reachability::TooEarly,
             },
         };
@@ -118,7 +120,7 @@ impl View<'_> {
 
     /// The facts without any verifier's answer.
     pub(crate) fn unverified(&self, node: &Node, reachability: Reachability) -> Peers {
-        let verified_since = node.case.as_ref().map(Suspicion::fast_since);
+        let verified_since = node.suspicion.as_ref().map(Suspicion::fast_since);
         let silent_since = |at| self.silence(node, Awaited::Packet, at);
         Peers {
             reachability,
@@ -139,18 +141,20 @@ impl View<'_> {
         }
     }
 
-    fn verified(&self, node: &Node, case: &Suspicion, port: Port) -> Peers {
+    fn verified(&self, node: &Node, suspicion: &Suspicion, port: Port) -> Peers {
         let silent_since = |at| self.silence(node, Awaited::Packet, at);
         let earliest = silent_since(node.objections.voided_at()).began();
         let began = match port {
             Port::Silent | Port::NeverReachable => self.silence_began(node),
-            Port::Refuses | Port::AcceptsOnly => case.dead_port_since().map(|at| at.max(earliest)),
-            Port::AnswersTls => Some(case.opened_at()),
+            Port::Refuses | Port::AcceptsOnly => {
+                suspicion.dead_port_since().map(|at| at.max(earliest))
+            }
+            Port::AnswersTls => Some(suspicion.opened_at()),
         };
         let heartbeats = node.heartbeats.state_since(began.unwrap_or(self.now));
-        let (rounds, (witnesses, witnesses_needed)) = self.full_rounds(node, case, port);
+        let (rounds, (witnesses, witnesses_needed)) = self.full_rounds(node, suspicion, port);
         let is_witnessed = began.is_some() && rounds >= ROUNDS_MIN;
-        let began = began.unwrap_or(case.opened_at());
+        let began = began.unwrap_or(suspicion.opened_at());
         let has_left = node.contact.has_left();
         let has_heartbeat = heartbeats == Heartbeats::Moving;
         let reachability = match port {
@@ -160,10 +164,10 @@ impl View<'_> {
             Port::Refuses | Port::AcceptsOnly => Reachability::DeadPort,
             _ if has_heartbeat => Reachability::SilentWithHeartbeat,
             Port::NeverReachable if has_left => Reachability::Unverifiable,
-            _ => self.reachability_of_silence(node, case, rounds),
+            _ => self.reachability_of_silence(node, suspicion, rounds),
         };
         let is_hung = is_witnessed && port == Port::AcceptsOnly;
-        let agent_silence = silent_since(node.contact.heard_at().at_least(case.opened_at()));
+        let agent_silence = silent_since(node.contact.heard_at().at_least(suspicion.opened_at()));
         Peers {
             silence: silent_since(began),
             agent: if has_left { Agent::Left } else { Agent::Silent },
@@ -178,7 +182,7 @@ impl View<'_> {
                 && self.path_failed(node, Findings::lost_port),
             hung_port: is_hung.then(|| self.silence(node, Awaited::Heartbeat, began)),
             hung_host: self
-                .hung_host(node, case)
+                .hung_host(node, suspicion)
                 .filter(|_| port == Port::AcceptsOnly),
             has_lost_agent_and_kubelet: reachability == Reachability::DeadPort
                 && agent_silence.has_lasted(UNVERIFIABLE_AFTER),
@@ -186,19 +190,24 @@ impl View<'_> {
         }
     }
 
-    fn hung_host(&self, node: &Node, case: &Suspicion) -> Option<Silence> {
+    fn hung_host(&self, node: &Node, suspicion: &Suspicion) -> Option<Silence> {
         let since = node.hangs_since()?;
         let is_full = |round: &&Round| {
             round.asked_at() >= since
                 && self.votes(node, round, Findings::is_hang).len() >= WITNESSES_MIN
         };
-        let is_witnessed = case.rounds().filter(is_full).count() >= ROUNDS_MIN as usize;
+        let is_witnessed = suspicion.rounds().filter(is_full).count() >= ROUNDS_MIN as usize;
         is_witnessed.then(|| self.silence(node, Awaited::Heartbeat, since))
     }
 
-    fn reachability_of_silence(&self, node: &Node, case: &Suspicion, rounds: u32) -> Reachability {
+    fn reachability_of_silence(
+        &self,
+        node: &Node,
+        suspicion: &Suspicion,
+        rounds: u32,
+    ) -> Reachability {
         // Each packet voids the earlier rounds, so witnesses need their time again after it.
-        let since = node.contact.packet_at().at_least(case.fast_since());
+        let since = node.contact.packet_at().at_least(suspicion.fast_since());
         let timeout = node.threshold(Step::Replicas, self.now) + UNVERIFIABLE_AFTER;
         match node.objections.cut_off() {
             Some(how) => Reachability::Refuted(how),
@@ -222,13 +231,13 @@ impl View<'_> {
     /// When the silence began: the earliest unanswered probe that a second host confirms, after the
     /// last packet that any member received from the node.
     pub(crate) fn silence_began(&self, node: &Node) -> Option<Moment> {
-        let case = node.case.as_ref()?;
+        let suspicion = node.suspicion.as_ref()?;
         let earliest = node
             .earliest_silence_start()
             .max(self.counts_from(node, Awaited::Packet));
-        // Each tick asks this several times for every case, so it neither copies nor compares names.
+        // Each tick asks this several times for every suspicion, so it neither copies nor compares names.
         let mut accusations = Vec::new();
-        for (accuser, since) in case.accusers() {
+        for (accuser, since) in suspicion.accusers() {
             let agent = self.world.nodes.by_key(accuser);
             let host = match agent {
                 Some(agent) if !agent.can_accuse(node) => continue,
@@ -253,7 +262,7 @@ impl View<'_> {
         accusations.into_iter().map(|(since, _)| since).min()
     }
 
-    /// Since when peers have missed the host. A case that the first verifiers close never counts.
+    /// Since when peers have missed the host. A suspicion that the first verifiers close never counts.
     pub(crate) fn missed_since(&self, node: &Node) -> Option<Moment> {
         let suspected_at = node.suspected_at()?;
         let lasts = node.is_missed() && self.now.since(suspected_at) >= ASK_AFTER;
@@ -261,8 +270,8 @@ impl View<'_> {
     }
 
     /// Returns the number of full rounds, and the votes of the latest one with the number that it needed.
-    fn full_rounds(&self, node: &Node, case: &Suspicion, port: Port) -> (u32, (Votes, usize)) {
-        let mut full = case.full_before();
+    fn full_rounds(&self, node: &Node, suspicion: &Suspicion, port: Port) -> (u32, (Votes, usize)) {
+        let mut full = suspicion.full_before();
         let mut latest = (Votes::new(), self.witnesses_needed(node));
         let mut count = |votes: Votes, needed| {
             let is_full = votes.len() >= needed;
@@ -273,7 +282,7 @@ impl View<'_> {
         };
         if matches!(port, Port::Refuses | Port::AcceptsOnly) {
             // A refusal is a packet, so only a few need to see it.
-            for round in case.rounds() {
+            for round in suspicion.rounds() {
                 count(self.votes(node, round, Findings::is_failure), WITNESSES_MIN);
             }
             return (full, latest);
@@ -364,7 +373,7 @@ impl View<'_> {
 /// The stored rounds that were sent during the node's current silence, oldest first.
 fn current_rounds(node: &Node) -> impl DoubleEndedIterator<Item = &Round> {
     let since = node.earliest_silence_start();
-    let rounds = node.case.iter().flat_map(Suspicion::rounds);
+    let rounds = node.suspicion.iter().flat_map(Suspicion::rounds);
     rounds.filter(move |round| round.asked_at() >= since)
 }
 

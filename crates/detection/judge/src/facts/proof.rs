@@ -137,7 +137,7 @@ impl View<'_> {
     /// An open port does not prove access to the API server, so without Leases it counts only for a
     /// kubelet that is not bound to echo through its pod.
     pub(crate) fn tls_proof_at(&self, node: &Node) -> Option<Moment> {
-        let answered_at = node.case.as_ref().and_then(Suspicion::tls_answered_at);
+        let answered_at = node.suspicion.as_ref().and_then(Suspicion::tls_answered_at);
         answered_at.filter(|_| self.api.leases_suffice() || !node.requests.is_bound())
     }
 
@@ -149,15 +149,15 @@ impl View<'_> {
             node.checks.kubelet_fails_since(),
             node.checks.api_fails_since(),
             node.heartbeats.lease_overdue_since(self.now),
-            node.case.as_ref().and_then(Suspicion::dead_port_since),
+            node.suspicion.as_ref().and_then(Suspicion::dead_port_since),
         ]
     }
 
     /// The signs that the agent cannot report a failure. Each ends its last proof early.
     fn absences(&self, node: &Node) -> [Option<Moment>; 4] {
-        let only_agent_gone = node.case.as_ref().filter(|case| {
-            let lasts = self.now.since(case.opened_at()) >= ASK_AFTER;
-            lasts && (case.host_answered() || node.contact.has_left())
+        let only_agent_gone = node.suspicion.as_ref().filter(|suspicion| {
+            let lasts = self.now.since(suspicion.opened_at()) >= ASK_AFTER;
+            lasts && (suspicion.host_answered() || node.contact.has_left())
         });
         [
             only_agent_gone.map(Suspicion::opened_at),

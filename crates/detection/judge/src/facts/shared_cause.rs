@@ -67,7 +67,7 @@ impl View<'_> {
 fn may_share_a_cause(view: &View<'_>, node: &Node, missing_proof: MissingProof) -> bool {
     let awaits_node = || {
         view.node_try(node)
-            .is_some_and(|silence| !silence.has_lasted(Wait::DeafWatch.duration()))
+            .is_some_and(|silence| !silence.has_lasted(Wait::StalledWatch.duration()))
     };
     node.can_become_unknown()
         && (missing_proof.host_answers
@@ -107,7 +107,7 @@ fn has_its_own_cause(view: &View<'_>, node: &Node, missing_proof: Option<Missing
     };
     let lacks_agent = node.contact.has_left()
         || (missing_proof.failed_at.is_none() && missing_proof.host_answers);
-    let dead_port_since = node.case.as_ref().and_then(Suspicion::dead_port_since);
+    let dead_port_since = node.suspicion.as_ref().and_then(Suspicion::dead_port_since);
     node.seen.hold
         || (lacks_agent && !node.requests.is_bound())
         || (dead_port_since.is_some() && !node.had_agent(view.now))

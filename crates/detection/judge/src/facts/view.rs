@@ -76,10 +76,10 @@ impl View<'_> {
         }
     }
 
-    /// Whether this aggregator runs verification rounds for the case. A follower verifies only other
+    /// Whether this aggregator runs verification rounds for the suspicion. A follower verifies only other
     /// aggregators' hosts.
-    pub(crate) const fn verifies(&self, case: &Suspicion) -> bool {
-        self.switches.verification && (self.leadership.is_leader() || case.hosts_aggregator())
+    pub(crate) const fn verifies(&self, suspicion: &Suspicion) -> bool {
+        self.switches.verification && (self.leadership.is_leader() || suspicion.hosts_aggregator())
     }
 
     /// Whether this aggregator runs on the node. That host is up, whatever its peers find.

@@ -15,7 +15,7 @@ pub struct Evidence {
     /// When the failure began; no answer and no heartbeat was seen after this time.
     pub began: Moment,
     /// How long the failure had lasted when the decision was made.
-    pub stood: Duration,
+    pub duration: Duration,
     /// The Ready condition as the judge saw it last.
     pub ready: Option<ReadyCondition>,
     /// The observed state of the node's agent.
@@ -80,9 +80,9 @@ impl Evidence {
             }
             Rule::NoPacketAndNoRequest => silent_host(" Heartbeat requests did not work."),
             // A rule that needs no evidence, such as a graceful leave, has no duration.
-            _ if self.stood < Duration::from_secs(1) => rule.sentence().to_owned(),
+            _ if self.duration < Duration::from_secs(1) => rule.sentence().to_owned(),
             _ => {
-                let began = format!("The evidence began {} earlier.", seconds(self.stood));
+                let began = format!("The evidence began {} earlier.", seconds(self.duration));
                 self.with_details(format!("{} {began}", rule.sentence()))
             }
         }
@@ -93,24 +93,24 @@ impl Evidence {
     pub fn summary(&self) -> String {
         let text = match (self.agent, self.port) {
             _ if self.is_heartbeats_alone() => {
-                let silent = seconds(self.stood);
+                let silent = seconds(self.duration);
                 return format!(
                     "No kubelet heartbeat for {silent}, and no peer can check this node."
                 );
             }
             (Agent::Answers, _) => format!(
                 "The swimlet agent responds, but the kubelet has given no proof of life for {}.",
-                seconds(self.stood)
+                seconds(self.duration)
             ),
             (_, Port::Refuses | Port::AcceptsOnly) => format!(
                 "The host responds, but its kubelet has not responded for {}.",
-                seconds(self.stood)
+                seconds(self.duration)
             ),
             (_, Port::AnswersTls) => {
                 "The kubelet responds, but the swimlet agent does not.".to_owned()
             }
             (_, Port::Silent | Port::NeverReachable) => {
-                format!("No response from this host for {}.", seconds(self.stood))
+                format!("No response from this host for {}.", seconds(self.duration))
             }
         };
         self.with_details(text)

@@ -36,13 +36,13 @@ pub struct Explanation {
     /// [`ACCUSERS_MAX`](crate::constants::ACCUSERS_MAX).
     pub accusers: Vec<Accusation>,
     /// The latest result of each verifier, newest first.
-    pub words: Vec<Word>,
+    pub verifier_results: Vec<VerifierResult>,
     /// When the last heartbeat was seen, of whatever kind.
     pub heartbeat: Option<Moment>,
     /// The agent's self-check state, if it has reported.
-    pub own: Option<OwnWord>,
-    /// The times at which the node was marked in past episodes, oldest first.
-    pub episodes: Vec<Moment>,
+    pub self_report: Option<SelfReport>,
+    /// The times at which the node was marked in past incidents, oldest first.
+    pub incidents: Vec<Moment>,
 }
 
 /// The result of applying the detection rules to a node.
@@ -53,8 +53,8 @@ pub struct Found {
     /// The rule that produces the verdict.
     pub rule: Rule,
     /// Whether the conditions for the verdict are met.
-    pub ripe: bool,
-    /// What a failure still needs; empty for any other verdict, and once it is ripe.
+    pub is_due: bool,
+    /// What a failure still needs; empty for any other verdict, and once it is due.
     pub missing: Vec<Missing>,
     /// The evidence for the verdict.
     pub evidence: Evidence,
@@ -73,7 +73,7 @@ pub struct Accusation {
 
 /// One verifier's result for a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Word {
+pub struct VerifierResult {
     /// The verifier that ran the checks.
     pub who: Witness,
     /// When the verification was requested.
@@ -90,7 +90,7 @@ pub struct Word {
 
 /// The state of an agent's self-checks, from its reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct OwnWord {
+pub struct SelfReport {
     /// The time of the agent's latest report.
     pub at: Moment,
     /// The time since which the agent has reported that the kubelet fails.

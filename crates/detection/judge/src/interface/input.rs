@@ -22,7 +22,7 @@ pub enum Input {
     NodeGone(NodeRef),
     /// A Node's policy. One for an unknown Node is ignored, and a re-created Node starts without one.
     ///
-    /// An open case continues under the new policy. A decision that is still queued at the writer is
+    /// An open suspicion continues under the new policy. A decision that is still queued at the writer is
     /// withdrawn, and one that observe mode only reported is made again if the mode changes. A mark
     /// that was written stays.
     Policy {
@@ -53,7 +53,7 @@ pub enum Input {
     /// The health of the Node watch. The judge makes no decision while it is stale.
     NodeWatch(WatchHealth),
     /// An observer's report of its probes of a member.
-    Claim {
+    FailureReport {
         /// The observer that made the report.
         accuser: MemberKey,
         /// The member that was probed.
@@ -193,8 +193,8 @@ pub enum Input {
     Written {
         /// The node that the decision was about.
         node: NodeRef,
-        /// The decision's episode.
-        episode: u64,
+        /// The decision's [`crate::Decision::decision_id`].
+        decision_id: u64,
         /// The outcome of the write.
         outcome: WriteOutcome,
     },
@@ -214,7 +214,7 @@ pub enum Input {
     },
     /// This process was paused: it was stopped, its machine was suspended, or it was starved of
     /// CPU. Answers may have been lost to full socket buffers, so the pause must not count towards
-    /// earlier evidence. Open cases collect their evidence again, and no node is marked for its
+    /// earlier evidence. Open suspicions collect their evidence again, and no node is marked for its
     /// [settling time](crate::Timing::settling).
     ///
     /// Send this before any other input after a late wake-up; sending it twice for one pause is
@@ -226,7 +226,7 @@ pub enum Input {
     },
     /// A full queue dropped a sign of life of this agent, so the evidence against its node restarts.
     SignOfLifeDropped(MemberKey),
-    /// This process runs that late. For a while, the judge then verifies fewer cases in a second, evaluates
+    /// This process runs that late. For a while, the judge then verifies fewer suspicions in a second, evaluates
     /// them less often, and begins fewer API calls at once.
     Late(Duration),
     /// The CPU time that this process spent on the last input and its outputs.

@@ -28,9 +28,9 @@ pub enum Output {
         /// What the order rests on.
         basis: Box<OrderBasis>,
     },
-    /// The nodes whose endpoints no Service can count on: those with an open case, and those that have failed.
+    /// The nodes whose endpoints no Service can count on: those with an open suspicion, and those that have failed.
     /// Sent on every tick while pods under a Ready Node may be written, so its absence shows that the judge has stalled.
-    OpenCases(BTreeSet<NodeName>),
+    SuspectedNodes(BTreeSet<NodeName>),
     /// Requests a member's observers. Answer with [`crate::Input::Observers`].
     Observe {
         /// The member whose observers are requested.
@@ -80,7 +80,7 @@ pub struct Decision {
     /// The sequence number of a decision to mark a node. A decision repeated after a withdrawal or
     /// rejection gets a new number, and a withdrawal carries the number of the decision it
     /// withdraws. Echoed in [`crate::Input::Written`].
-    pub episode: u64,
+    pub decision_id: u64,
     /// The verdict about the node.
     pub verdict: Verdict,
     /// The evidence for the verdict.
@@ -138,12 +138,12 @@ pub enum Notice {
     /// A circuit breaker tripped.
     BrakeOn {
         /// The circuit breaker that tripped.
-        brake: Brake,
+        breaker: Breaker,
     },
     /// A circuit breaker reset.
     BrakeOff {
         /// The circuit breaker that reset.
-        brake: Brake,
+        breaker: Breaker,
     },
     /// An operator paused or resumed all marking, and the leader has applied the change.
     Pause {
@@ -206,30 +206,30 @@ pub enum Notice {
 /// A circuit breaker: it restricts which nodes are marked. A node with an agent is still marked once
 /// its kubelet is silent: it has missed two heartbeat periods, or leaves a request unanswered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Brake {
+pub enum Breaker {
     /// The quorum breaker: half or fewer of the nodes with an agent are seen alive.
-    Minority,
+    Quorum,
     /// A pool's limit: more of it would be marked than its [`crate::Pool::max_marked`].
-    Share,
+    PoolLimit,
     /// The zone-confirmation breaker: many nodes failed within a minute, so every other
     /// zone must confirm.
-    Graded,
+    ZoneConfirmation,
     /// Most agents left gracefully within minutes, as in an uninstall. This is only a warning, and
     /// holds back no mark.
-    CoveredByNone,
+    AgentsLeft,
 }
 
 /// The state of the circuit breakers, and the counts that they are based on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Brakes {
+pub struct BreakerStatus {
     /// Whether the quorum breaker has tripped.
-    pub minority: bool,
+    pub quorum: bool,
     /// Whether a pool's limit holds back a mark.
-    pub share: bool,
+    pub pool_limit: bool,
     /// Whether the zone-confirmation breaker has tripped.
-    pub graded: bool,
+    pub zone_confirmation: bool,
     /// Whether most agents have left gracefully within minutes.
-    pub covered_by_none: bool,
+    pub agents_left: bool,
     /// Whether an operator has paused marking.
     pub paused: bool,
     /// The share of nodes that this aggregator sees alive.
@@ -239,18 +239,18 @@ pub struct Brakes {
     /// The number of nodes with an agent: the denominator for the zone-confirmation breaker.
     pub monitored: usize,
     /// The number of nodes that failed within the last minute.
-    pub fell: usize,
+    pub failed_recently: usize,
 }
 
-impl Brake {
+impl Breaker {
     /// Returns the circuit breaker's name in metrics and messages.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
-            Self::Minority => "minority",
-            Self::Share => "share",
-            Self::Graded => "graded",
-            Self::CoveredByNone => "covered-by-none",
+            Self::Quorum => "minority",
+            Self::PoolLimit => "share",
+            Self::ZoneConfirmation => "graded",
+            Self::AgentsLeft => "covered-by-none",
         }
     }
 }

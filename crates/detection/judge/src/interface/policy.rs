@@ -30,7 +30,7 @@ pub struct Pool {
     pub name: Arc<str>,
     /// How many of the pool's nodes may be marked at once.
     ///
-    /// It limits the marks that rest on witnesses alone ([`crate::Brake::Share`]). A node whose
+    /// It limits the marks that rest on witnesses alone ([`crate::Breaker::PoolLimit`]). A node whose
     /// heartbeats have stopped, or whose kubelet does not answer a heartbeat request, is marked even
     /// above the limit. So is a dead one after 50 s of failing requests. Kubernetes alone would mark it too.
     pub max_marked: Limit,

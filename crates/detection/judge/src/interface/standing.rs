@@ -21,7 +21,7 @@ pub struct Standing {
     pub rule: Rule,
     /// The time since which the node has had this verdict.
     pub since: Moment,
-    /// Whether the node has an open case.
+    /// Whether the node has an open suspicion.
     pub suspected: bool,
     /// The number of distinct members with a current failure report about the node.
     pub accusers: usize,
@@ -43,19 +43,19 @@ pub struct Standing {
 pub struct Stats {
     /// The number of Nodes tracked.
     pub nodes: usize,
-    /// Nodes with an open case.
-    pub open_cases: usize,
+    /// Nodes with an open suspicion.
+    pub suspects: usize,
     /// Answers awaited from verifiers.
     pub asks_open: usize,
     /// Failure and recovery reports received.
-    pub claims: u64,
+    pub reports: u64,
     /// Reports about members that are not the agent of a known Node.
-    pub claims_unknown: u64,
+    pub reports_unknown: u64,
     /// Reports that were too old, or older than a later answer.
-    pub claims_stale: u64,
+    pub reports_stale: u64,
     /// Reports ignored because their accuser was recently refuted too often.
-    pub claims_discredited: u64,
-    /// Accusers evicted because a case had reached its limit.
+    pub reports_discredited: u64,
+    /// Accusers evicted because a suspicion had reached its limit.
     pub accusers_overflow: u64,
     /// Verification rounds started.
     pub rounds: u64,
@@ -79,12 +79,12 @@ pub struct Stats {
     pub lease_reads_put_off: u64,
     /// Decisions whose write outcome was never reported.
     pub outcomes_lost: u64,
-    /// Episodes in which a node was marked, or would have been in observe mode.
-    pub episodes: u64,
+    /// Incidents in which a node was marked, or would have been in observe mode.
+    pub incidents: u64,
     /// Decisions to mark a node.
     pub decisions_written: u64,
     /// Marks reverted by a kubelet that no peer had reached.
-    pub taken_back: u64,
+    pub reverts: u64,
     /// Pauses of this process, whether reported or detected.
     pub suspensions: u64,
     /// Decisions invalidated by a newer Ready condition, a heartbeat or an answer.

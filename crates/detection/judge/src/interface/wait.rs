@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use crate::constants::{
-    API_SERVER_LOST_FOR, BREAKER_WAIT, CUT_OFF_WAIT, DEAF_WATCH_WAIT, FULL_WAIT, NO_WITNESS_WAIT,
-    WITNESS_WAIT,
+    API_SERVER_LOST_FOR, BREAKER_WAIT, CUT_OFF_WAIT, FULL_WAIT, NO_WITNESS_WAIT,
+    STALLED_WATCH_WAIT, WITNESS_WAIT,
 };
 
 /// How long a heartbeat request must stay unanswered until its kubelet counts as silent. The weaker
@@ -25,7 +25,7 @@ pub enum Wait {
     /// waits with witnesses if the node outlived that server.
     ApiLoss,
     /// Replaces all others if, in addition, an unreachable node has echoed.
-    DeafWatch,
+    StalledWatch,
 }
 
 impl Wait {
@@ -39,7 +39,7 @@ impl Wait {
             Self::NoWitness => NO_WITNESS_WAIT,
             Self::Full => FULL_WAIT,
             Self::ApiLoss => API_SERVER_LOST_FOR,
-            Self::DeafWatch => DEAF_WATCH_WAIT,
+            Self::StalledWatch => STALLED_WATCH_WAIT,
         }
     }
 
@@ -53,7 +53,7 @@ impl Wait {
             Self::NoWitness => "no-witness wait",
             Self::Full => "full wait",
             Self::ApiLoss => "API-loss wait",
-            Self::DeafWatch => "deaf-watch wait",
+            Self::StalledWatch => "deaf-watch wait",
         }
     }
 }

@@ -39,9 +39,9 @@ impl Judge {
 
     /// Returns whether the node has had a [`crate::Notice::TakenBack`], and no peer has reached it since.
     #[must_use]
-    pub fn is_taken_back(&self, name: &NodeName) -> bool {
+    pub fn has_unexplained_revert(&self, name: &NodeName) -> bool {
         let node = self.world.nodes.get(name);
-        node.is_some_and(|node| node.taken_back_at > node.reached_at())
+        node.is_some_and(|node| node.revert_reported_at > node.reached_at())
     }
 
     /// Whether the node's account needs its ruling. Most nodes' does not, which saves most of the time.
@@ -61,7 +61,7 @@ impl Judge {
         let has_failed = had_failed && newer.is_none();
         let health = if has_failed || node.is_unknown() || failure.is_some_and(is_witnessed) {
             Health::Down
-        } else if failure.is_some() || (last == Verdict::Alive && node.case.is_some()) {
+        } else if failure.is_some() || (last == Verdict::Alive && node.suspicion.is_some()) {
             Health::Suspect
         } else if is_quiet(node) || newer.is_some_and(|found| found.verdict == Verdict::Alive) {
             Health::Up
@@ -82,7 +82,7 @@ impl Judge {
             _ if matches!(health, Health::Up | Health::Impaired) => Awaits::Nothing,
             (Done::WouldMarkNode, _) => Awaits::Return,
             _ if node.marks.pending().is_some() => Awaits::Write,
-            (_, Some(found)) if found.ripe && found.verdict.reason().is_some() => node.awaits,
+            (_, Some(found)) if found.is_due && found.verdict.reason().is_some() => node.awaits,
             _ if has_failed && last == Verdict::Withheld && node.last().rule != Rule::Overtaken => {
                 Awaits::Release(node.last().rule)
             }
@@ -161,19 +161,21 @@ pub(super) fn missing(facts: &Facts, ruling: Ruling) -> Vec<Missing> {
 
 fn time_missing(found: &Found) -> Option<Duration> {
     found.missing.iter().find_map(|missing| match missing {
-        Missing::Threshold(time) | Missing::Grace(time) => time.checked_sub(found.evidence.stood),
+        Missing::Threshold(time) | Missing::Grace(time) => {
+            time.checked_sub(found.evidence.duration)
+        }
         _ => None,
     })
 }
 
 fn is_quiet(node: &Node) -> bool {
-    matches!(node.last().verdict, Verdict::Alive | Verdict::Unmonitored) && node.case.is_none()
+    matches!(node.last().verdict, Verdict::Alive | Verdict::Unmonitored) && node.suspicion.is_none()
 }
 
 /// Whether the evidence is that of a failure, complete or not, and no heartbeat has refuted it.
 fn points_to_failure(found: &Found) -> bool {
     let is_failure = found.verdict.reason().is_some();
-    (is_failure && found.ripe)
+    (is_failure && found.is_due)
         || ((is_failure || found.verdict == Verdict::Unverifiable)
             && found.evidence.heartbeats != Heartbeats::Moving)
 }

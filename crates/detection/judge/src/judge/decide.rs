@@ -19,21 +19,21 @@ impl Judge {
         let (now, node) = (self.now, &self.world.nodes[slot]);
         // Each decision gets a new number, so that a withdrawn decision's outcome cannot be
         // mistaken for its successor's.
-        let episode = self.stats.decisions_written + 1;
+        let decision_id = self.stats.decisions_written + 1;
         let evidence = self.evidence(node, facts, mark);
         let had_grace = (facts.missing_proof)
             .is_some_and(|missing_proof| missing_proof.silence.has_lasted(IN_TREE_GRACE));
         let is_stuck = (node.marks.pods()).is_some_and(|mark| mark.stuck_since.is_some());
         let decision = Decision {
             is_overdue: had_grace && (node.marks.write().is_some() || is_stuck),
-            episode,
+            decision_id,
             node_mark_in: self.node_mark_in(node, facts, mark),
             ..decision(node, (mark.verdict, mark.rule), evidence)
         };
         if !self.emit(slot, decision) {
             return;
         }
-        self.stats.decisions_written = episode;
+        self.stats.decisions_written = decision_id;
         self.census.unknown += 1;
         let node = &mut self.world.nodes[slot];
         if node.marks.pods().is_none() {
@@ -43,7 +43,7 @@ impl Judge {
             self.world.hang_marks.insert(node.seen.key, now);
         }
         node.marks.decide(Write {
-            episode,
+            decision_id,
             verdict: mark.verdict,
             is_for_hang: mark.is_for_hang(),
             began: mark.silence.began(),
@@ -128,9 +128,9 @@ impl Judge {
             self.stats.voided += 1;
             let node = &mut self.world.nodes[slot];
             node.marks.abandon(self.now);
-            if let Some(case) = &mut node.case {
+            if let Some(suspicion) = &mut node.suspicion {
                 // The node was verified at the slow rate while the decision was queued.
-                case.verify_by(self.now);
+                suspicion.verify_by(self.now);
             }
         }
     }
@@ -152,11 +152,11 @@ impl Judge {
     }
 }
 
-/// A decision within the node's current episode.
+/// A decision with the ID of the node's current write.
 fn decision(node: &Node, (verdict, rule): (Verdict, Rule), evidence: Evidence) -> Decision {
     Decision {
         node: node.seen.node.clone(),
-        episode: node.marks.write().map_or(0, |write| write.episode),
+        decision_id: node.marks.write().map_or(0, |write| write.decision_id),
         verdict,
         evidence,
         rule,

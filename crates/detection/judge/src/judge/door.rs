@@ -49,13 +49,13 @@ impl Judge {
             Input::ProvenOff { node, age } => self.on_proven_off(&node, self.now.before(age)),
             Input::NodesListed => self.on_nodes_listed(),
             Input::NodeWatch(health) => self.on_watch_health(health),
-            Input::Claim {
+            Input::FailureReport {
                 accuser,
                 subject,
                 finding,
                 age,
                 health,
-            } => self.on_claim(accuser, subject, finding, age, health),
+            } => self.on_failure_report(accuser, subject, finding, age, health),
             Input::Report {
                 node,
                 age,
@@ -95,9 +95,9 @@ impl Judge {
             Input::Regime(seen) => self.on_regime(seen),
             Input::Written {
                 node,
-                episode,
+                decision_id,
                 outcome,
-            } => self.on_write_outcome(&node, episode, outcome),
+            } => self.on_write_outcome(&node, decision_id, outcome),
             Input::Pods { node, report } => self.on_pod_report(&node, report),
             Input::PeerView { aggregator, seen } => self.on_peer_view(aggregator, seen),
             Input::AgentPod { node, pod } => self.on_agent_pod(node, pod),

@@ -25,8 +25,8 @@ impl Judge {
     pub(super) fn evaluate(&mut self, slot: Slot) {
         self.expire(slot);
         let node = &mut self.world.nodes[slot];
-        let case = node.case.as_ref().filter(|_| !node.contact.has_left());
-        if case.is_some_and(|case| case.has_lost_only_agent(self.now)) {
+        let suspicion = node.suspicion.as_ref().filter(|_| !node.contact.has_left());
+        if suspicion.is_some_and(|suspicion| suspicion.has_lost_only_agent(self.now)) {
             node.lost_only_agent_at = Some(self.now);
         }
         let facts = self.view().facts(&self.world.nodes[slot]);
@@ -93,8 +93,8 @@ impl Judge {
             Gate::Delay | Gate::AwaitPods if self.census.undecided > LEASE_READS_MAX => {}
             Gate::Delay | Gate::AwaitPods => self.read_lease(slot, LEASE_READ_INTERVAL),
             Gate::AwaitQuorum => {
-                if let Some(case) = &mut node.case {
-                    case.await_majority(self.now);
+                if let Some(suspicion) = &mut node.suspicion {
+                    suspicion.await_majority(self.now);
                 }
                 self.read_lease(slot, LEASE_READ_INTERVAL);
             }
@@ -139,9 +139,9 @@ impl Judge {
         }
     }
 
-    /// The shortest interval that the node's case, its lack of proof, the last resort or its pods' order asks for.
+    /// The shortest interval that the node's suspicion, its lack of proof, the last resort or its pods' order asks for.
     fn lease_interval(&self, node: &Node, facts: &Facts, ruling: Ruling) -> Option<Duration> {
-        let for_case = if !heartbeats_matter(self.now, node, facts) {
+        let for_suspicion = if !heartbeats_matter(self.now, node, facts) {
             None
         } else if ruling.needs_silence(facts) || ruling.agent(facts) == Agent::Answers {
             Some(LEASE_READ_INTERVAL)
@@ -168,7 +168,7 @@ impl Judge {
         let for_last_resort = is_quiet.then_some(HEARTBEAT_LOOK);
         let awaits_kubelet = node.owes_revert(self.now) || node.marks.is_marked_as_hung();
         let for_pods = awaits_kubelet.then_some(LEASE_READ_INTERVAL);
-        [for_case, for_proof, for_last_resort, for_pods]
+        [for_suspicion, for_proof, for_last_resort, for_pods]
             .into_iter()
             .flatten()
             .min()
@@ -184,17 +184,17 @@ impl Judge {
 
     /// The leader reads any node's Lease; a follower reads only those of the nodes that it verifies.
     fn may_read_lease(&self, slot: Slot) -> bool {
-        let case = self.world.nodes[slot].case.as_ref();
-        let is_verified = case.is_some_and(|case| case.hosts_aggregator());
+        let suspicion = self.world.nodes[slot].suspicion.as_ref();
+        let is_verified = suspicion.is_some_and(|suspicion| suspicion.hosts_aggregator());
         self.api.works() && (self.leadership.is_leader() || is_verified)
     }
 }
 
 /// Heartbeats do not matter if the kubelet's port answers, or if the agent only left gracefully.
 fn heartbeats_matter(now: Moment, node: &Node, facts: &Facts) -> bool {
-    match &node.case {
+    match &node.suspicion {
         Some(_) if facts.peers.port == Port::AnswersTls => false,
-        Some(case) => case.is_accused() || case.dead_port_since().is_some(),
+        Some(suspicion) => suspicion.is_accused() || suspicion.dead_port_since().is_some(),
         None if node.contact.heard_at().is_none() => false,
         None => node.checks.is_failing() || node.heartbeats.status_is_overdue(now),
     }

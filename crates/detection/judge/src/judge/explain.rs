@@ -9,7 +9,7 @@ use crate::evidence::world::Host;
 use crate::facts::{Facts, Peers};
 use crate::interface::config::Step;
 use crate::interface::evidence::{Evidence, Witness};
-use crate::interface::explain::{Accusation, Explanation, Found, OwnWord, Word};
+use crate::interface::explain::{Accusation, Explanation, Found, SelfReport, VerifierResult};
 use crate::interface::standing::Standing;
 use crate::interface::verdict::{Rule, Verdict};
 use crate::rules::holds::{self, Quorum};
@@ -34,14 +34,14 @@ impl Judge {
             pod_order: node.pod_order,
             node_threshold: node.threshold(Step::Node, self.now),
             accusers: self.accusations(node),
-            words: self.verifier_results(node),
+            verifier_results: self.verifier_results(node),
             heartbeat: node.heartbeats.last_heartbeat(),
-            own: node.checks.reported_at().map(|at| OwnWord {
+            self_report: node.checks.reported_at().map(|at| SelfReport {
                 at,
                 kubelet_fails_since: node.checks.kubelet_fails_since(),
                 api_fails_since: node.checks.api_fails_since(),
             }),
-            episodes: node.marks.episodes().to_vec(),
+            incidents: node.marks.incidents().to_vec(),
         })
     }
 
@@ -49,7 +49,7 @@ impl Judge {
         Found {
             verdict: ruling.verdict,
             rule: ruling.rule,
-            ripe: ruling.is_due,
+            is_due: ruling.is_due,
             missing: account::missing(facts, ruling),
             evidence: self.evidence(node, facts, ruling),
         }
@@ -69,7 +69,7 @@ impl Judge {
         let facts = self.needs_attention(node).then(|| self.view().facts(node));
         let found = facts.and_then(|facts| Some(self.found(node, &facts, rules::judge(&facts)?)));
         let mut summary = match node.last().verdict {
-            Verdict::Alive if node.case.is_none() => "The agent responds.".to_owned(),
+            Verdict::Alive if node.suspicion.is_none() => "The agent responds.".to_owned(),
             Verdict::Alive => "Peers reported a failure, which is not confirmed.".to_owned(),
             Verdict::Unmonitored => "No agent has been seen on this node.".to_owned(),
             Verdict::Left => Rule::SaidGoodbye.sentence().to_owned(),
@@ -84,8 +84,8 @@ impl Judge {
             verdict: node.last().verdict,
             rule: node.last().rule,
             since: node.last().since,
-            suspected: node.case.is_some(),
-            accusers: node.case.iter().flat_map(Suspicion::accusers).count(),
+            suspected: node.suspicion.is_some(),
+            accusers: node.suspicion.iter().flat_map(Suspicion::accusers).count(),
             is_held: node.seen.hold,
             heard: node.contact.heard_at(),
             summary,
@@ -98,7 +98,7 @@ impl Judge {
     pub(super) fn evidence(&self, node: &Node, facts: &Facts, ruling: Ruling) -> Evidence {
         Evidence {
             began: ruling.silence.began(),
-            stood: ruling.silence.length(),
+            duration: ruling.silence.length(),
             agent: ruling.agent(facts),
             heartbeats: match ruling.basis {
                 Basis::Peers => facts.peers.heartbeats,
@@ -115,7 +115,7 @@ impl Judge {
         witnesses.sort();
         Evidence {
             began: peers.silence.began(),
-            stood: peers.silence.length(),
+            duration: peers.silence.length(),
             ready: node.seen.ready.clone(),
             agent: peers.agent,
             port: peers.port,
@@ -131,11 +131,11 @@ impl Judge {
     }
 
     fn accusations(&self, node: &Node) -> Vec<Accusation> {
-        let Some(case) = &node.case else {
+        let Some(suspicion) = &node.suspicion else {
             return Vec::new();
         };
-        let unasked: Vec<MemberKey> = case.claimants().collect();
-        let mut accusers: Vec<_> = case
+        let unasked: Vec<MemberKey> = suspicion.reporting_observers().collect();
+        let mut accusers: Vec<_> = suspicion
             .accusers()
             .map(|(member, since)| Accusation {
                 who: self.witness(member),
@@ -148,12 +148,12 @@ impl Judge {
     }
 
     /// The latest result of each verifier in the stored rounds.
-    fn verifier_results(&self, node: &Node) -> Vec<Word> {
-        let mut results: Vec<Word> = Vec::new();
-        for round in node.case.iter().flat_map(Suspicion::rounds).rev() {
+    fn verifier_results(&self, node: &Node) -> Vec<VerifierResult> {
+        let mut results: Vec<VerifierResult> = Vec::new();
+        for round in node.suspicion.iter().flat_map(Suspicion::rounds).rev() {
             for (member, findings) in round.answers() {
                 if results.iter().all(|result| result.who.member != member) {
-                    results.push(Word {
+                    results.push(VerifierResult {
                         who: self.witness(member),
                         asked: round.asked_at(),
                         agent_silent: findings.lost_agent(),

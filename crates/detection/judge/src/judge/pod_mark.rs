@@ -160,7 +160,7 @@ impl Judge {
             if mark.decision.is_for_hang {
                 return;
             }
-            node.marks.record_episode(self.now);
+            node.marks.record_incident(self.now);
             if mark.is_enforced {
                 // A live kubelet restores its pods by itself, and no watch shows that here.
                 self.count_revert(slot, mark.decision);

@@ -95,21 +95,21 @@ impl Judge {
         }
     }
 
-    /// Sends the open cases, if pods under a Ready Node may be written.
-    pub(super) fn report_open_cases(&mut self) {
+    /// Sends the open suspicions, if pods under a Ready Node may be written.
+    pub(super) fn report_suspects(&mut self) {
         use PodOrder::{Leave, MarkAll, MarkReplicas, Restore};
         let is_writing = |node: &Node| matches!(node.pod_order, MarkReplicas | MarkAll | Restore);
         if self.world.nodes.values().any(is_writing) {
-            // A node whose kubelet has failed may have no case, and the slices may not show its marks yet.
+            // A node whose kubelet has failed may have no suspicion, and the slices may not show its marks yet.
             let is_open = |node: &&Node| {
-                node.case.is_some()
+                node.suspicion.is_some()
                     || node.has_any_mark()
                     || node.is_unknown()
                     || !matches!(node.pod_order, Leave | Restore)
             };
             let open = self.world.nodes.values().filter(is_open);
             let names = open.map(Node::name).cloned().collect();
-            self.outbox.push(Output::OpenCases(names));
+            self.outbox.push(Output::SuspectedNodes(names));
         }
     }
 
@@ -149,7 +149,8 @@ impl Judge {
         for node in self.world.nodes.values_mut() {
             let missed_at = node.agent_vanished_at;
             let is_recent = missed_at.is_within(self.now, IN_TREE_MARKS_WITHIN + RESTORE_WITHIN);
-            if missed_at.is_after(node.agent_known_since) && (is_recent || node.case.is_some()) {
+            if missed_at.is_after(node.agent_known_since) && (is_recent || node.suspicion.is_some())
+            {
                 node.restore.record_mark();
             }
         }
@@ -175,8 +176,11 @@ impl Judge {
         ruling: Option<Ruling>,
     ) -> bool {
         let is_restricted = || {
-            let brakes = self.brakes();
-            brakes.minority || brakes.share || brakes.graded || self.shared_cause().is_some()
+            let breakers = self.breakers();
+            breakers.quorum
+                || breakers.pool_limit
+                || breakers.zone_confirmation
+                || self.shared_cause().is_some()
         };
         let ready = node.seen.ready.as_ref();
         ruling.is_some_and(|ruling| ruling.is_due && ruling.verdict == Verdict::Unreachable)
@@ -203,7 +207,7 @@ impl Judge {
         }
         if !self.leadership.is_leader() || node.is_unknown() || node.has_own_unknown() {
             node.restore = Restore::NotNeeded;
-        } else if node.case.is_some()
+        } else if node.suspicion.is_some()
             || !node.is_ready()
             // A mark for a hang lasts until the kubelet answers, which the probe may show.
             || (node.has_any_mark() && !node.marks.is_marked_as_hung())

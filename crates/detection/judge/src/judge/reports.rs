@@ -7,7 +7,7 @@ use swimlet_protocol::{AgentAnswer, Check, MemberKey, Moment, NodeName, PortAnsw
 use super::Judge;
 use crate::asking::rounds::Request;
 use crate::constants::{
-    AGGREGATORS_MAX, CLAIM_AGE_MAX, HEALTH_COUNTED_MAX, MEMBERS_MAX, OBSERVERS_MAX,
+    AGGREGATORS_MAX, HEALTH_COUNTED_MAX, MEMBERS_MAX, OBSERVERS_MAX, REPORT_AGE_MAX,
 };
 use crate::evidence::nodes::Slot;
 use crate::evidence::state::Contact;
@@ -21,7 +21,7 @@ use crate::time::Happened;
 const LEAVE_REORDERING: Duration = Duration::from_secs(1);
 
 impl Judge {
-    pub(super) fn on_claim(
+    pub(super) fn on_failure_report(
         &mut self,
         accuser: MemberKey,
         subject: MemberKey,
@@ -29,20 +29,20 @@ impl Judge {
         age: Duration,
         health: u8,
     ) {
-        self.stats.claims += 1;
+        self.stats.reports += 1;
         let (now, at) = (self.now, self.now.before(age));
         let Some(slot) = self.world.nodes.slot_by_key(subject) else {
-            self.stats.claims_unknown += 1;
+            self.stats.reports_unknown += 1;
             return;
         };
         let is_discredited = accuser == subject
             || health > HEALTH_COUNTED_MAX
             || (self.refutations).distrusts(now, accuser, self.census.monitored);
         match finding {
-            _ if age > CLAIM_AGE_MAX => self.stats.claims_stale += 1,
+            _ if age > REPORT_AGE_MAX => self.stats.reports_stale += 1,
             Finding::Answered if accuser == subject => {}
             Finding::Answered => self.record_answer(slot, at),
-            Finding::Missed { .. } if is_discredited => self.stats.claims_discredited += 1,
+            Finding::Missed { .. } if is_discredited => self.stats.reports_discredited += 1,
             Finding::Missed { silent } => self.record_miss(slot, accuser, at, silent),
         }
     }
@@ -52,23 +52,23 @@ impl Judge {
         let should_answer = node.had_agent(self.now) && !node.contact.has_left();
         let has_answered = node.contact.packet_at().is_some_and(|packet| packet >= at);
         if !should_answer || self.world.host_of(accuser).is_none() {
-            self.stats.claims_unknown += 1;
+            self.stats.reports_unknown += 1;
         } else if has_answered || at < node.first_seen_at() {
-            self.stats.claims_stale += 1;
+            self.stats.reports_stale += 1;
         } else {
             let since = at.before(silent).max(node.earliest_silence_start());
-            let case = self.open_case(slot);
+            let suspicion = self.open_suspicion(slot);
             // Observers probe only the agent, which adds nothing once the host is known to be up without it.
-            if !case.host_answered() && !case.claim(accuser, since) {
+            if !suspicion.host_answered() && !suspicion.record_report(accuser, since) {
                 self.stats.accusers_overflow += 1;
             }
         }
     }
 
-    /// Returns the node's case. For a new one, it requests the observers and brings the next tick forward.
-    pub(super) fn open_case(&mut self, slot: Slot) -> &mut Suspicion {
+    /// Returns the node's suspicion. For a new one, it requests the observers and brings the next tick forward.
+    pub(super) fn open_suspicion(&mut self, slot: Slot) -> &mut Suspicion {
         let node = &self.world.nodes[slot];
-        if node.case.is_none() {
+        if node.suspicion.is_none() {
             let mut hosts = self.world.other_aggregator_hosts(self.config.me);
             if self.leadership.is_leader() || hosts.any(|host| host == node.name()) {
                 let subject = node.seen.key;
@@ -76,7 +76,7 @@ impl Judge {
             }
             self.scheduler.tick_soon(self.now);
         }
-        self.world.nodes[slot].open_case(self.now)
+        self.world.nodes[slot].open_suspicion(self.now)
     }
 
     pub(super) fn on_self_checks(
@@ -117,15 +117,15 @@ impl Judge {
         if at < node.first_seen_at() || node.contact.left_at().is_within(at, LEAVE_REORDERING) {
             return;
         }
-        let had_case = node.case.is_some();
+        let had_suspicion = node.suspicion.is_some();
         let began = node.is_missed().then(|| self.view().silence_began(node));
         let node = &mut self.world.nodes[slot];
         let refuted = node.hear(at);
         self.refutations.record(self.now, &refuted, node.seen.key);
-        if node.case.is_some() {
+        if node.suspicion.is_some() {
             return;
         }
-        if had_case {
+        if had_suspicion {
             self.scheduler.tick_soon(self.now);
         }
         if let Some(began) = began.flatten() {
@@ -169,10 +169,10 @@ impl Judge {
             }
             MemberChange::Left if !node.contact.has_left() && node.contact.is_known() => {
                 node.contact.leave(self.now);
-                node.case = None;
-                self.open_case(slot);
+                node.suspicion = None;
+                self.open_suspicion(slot);
             }
-            // The mesh's conclusion is no evidence. The sweep opens a case for an agent that is not
+            // The mesh's conclusion is no evidence. The sweep opens a suspicion for an agent that is not
             // heard.
             MemberChange::Left | MemberChange::Gone => {}
         }
@@ -220,8 +220,8 @@ impl Judge {
     pub(super) fn on_observers(&mut self, subject: MemberKey, mut observers: Vec<MemberKey>) {
         observers.truncate(OBSERVERS_MAX);
         if let Some(node) = self.world.nodes.by_key_mut(subject) {
-            if let Some(case) = &mut node.case {
-                case.note_observers(&node.observers.members);
+            if let Some(suspicion) = &mut node.suspicion {
+                suspicion.note_observers(&node.observers.members);
             }
             node.observers.members = observers;
             node.observers.is_stale = false;
@@ -275,7 +275,7 @@ impl Judge {
         if let PortAnswer::Tls { .. } = answer.port {
             node.contact.record_kubelet_reply(request.sent_at);
         }
-        if node.case.is_none() {
+        if node.suspicion.is_none() {
             return;
         }
         if answer.agent == AgentAnswer::Answers {
@@ -289,7 +289,7 @@ impl Judge {
         };
         let node = &mut self.world.nodes[slot];
         self.rounds.record(self.now, node, request, check);
-        if node.case.as_ref().and_then(Suspicion::tls_answered_at) == Some(self.now) {
+        if node.suspicion.as_ref().and_then(Suspicion::tls_answered_at) == Some(self.now) {
             // The node is not cut off from its peers, although its agent may take minutes to start.
             node.objections.trust_witnesses();
             self.reverts.dismiss(self.now, node.name());

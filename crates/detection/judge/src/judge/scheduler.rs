@@ -5,7 +5,7 @@ use std::time::Duration;
 use swimlet_protocol::Moment;
 
 use crate::constants::{
-    FEW_CASES_MAX, LATE_LOOK, LATE_MAX, TICK_AWAITED, TICK_IDLE, TICK_MIN, TICK_OPEN,
+    FEW_SUSPICIONS_MAX, LATE_LOOK, LATE_MAX, TICK_AWAITED, TICK_IDLE, TICK_MIN, TICK_OPEN,
 };
 
 #[derive(Clone, Debug)]
@@ -105,8 +105,8 @@ impl Scheduler {
     }
 
     /// Ends a tick, and schedules the next one as close to `wanted` as the minimum gap allows.
-    pub(crate) fn end_tick(&mut self, wanted: Moment, open_cases: usize) {
-        self.next_tick = wanted.max(self.last_tick + min_gap(open_cases));
+    pub(crate) fn end_tick(&mut self, wanted: Moment, suspects: usize) {
+        self.next_tick = wanted.max(self.last_tick + min_gap(suspects));
     }
 
     /// Brings the next tick forward, because an input may change a verdict.
@@ -114,9 +114,9 @@ impl Scheduler {
         self.tick_within(now, TICK_MIN);
     }
 
-    /// Brings the next tick as far forward as possible, because a case was waiting for an input.
-    pub(crate) fn tick_for_awaited(&mut self, now: Moment, open_cases: usize) {
-        self.tick_within(now, min_gap(open_cases));
+    /// Brings the next tick as far forward as possible, because a suspicion was waiting for an input.
+    pub(crate) fn tick_for_awaited(&mut self, now: Moment, suspects: usize) {
+        self.tick_within(now, min_gap(suspects));
     }
 
     fn tick_within(&mut self, now: Moment, gap: Duration) {
@@ -125,8 +125,8 @@ impl Scheduler {
     }
 }
 
-const fn min_gap(open_cases: usize) -> Duration {
-    if open_cases <= FEW_CASES_MAX {
+const fn min_gap(suspects: usize) -> Duration {
+    if suspects <= FEW_SUSPICIONS_MAX {
         TICK_AWAITED
     } else {
         TICK_MIN

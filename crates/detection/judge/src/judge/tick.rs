@@ -10,7 +10,8 @@ use crate::asking::takeover::leads_from_silent_host;
 use crate::asking::verifiers::rotate;
 use crate::constants::{
     ANSWER_WITHIN, ASK_UNHEARD_AFTER, CONTROL_BURST, DIRECT_CHECK_INTERVAL, ECHO_WITHIN,
-    FAST_ROUNDS_FOR, FEW_CASES_MAX, HANG_COUNTS_FOR, HEARD_WITHIN, SEVERAL, TICK_IDLE, TICK_OPEN,
+    FAST_ROUNDS_FOR, FEW_SUSPICIONS_MAX, HANG_COUNTS_FOR, HEARD_WITHIN, SEVERAL, TICK_IDLE,
+    TICK_OPEN,
 };
 use crate::evidence::nodes::Slot;
 use crate::evidence::state::Node;
@@ -45,7 +46,7 @@ impl Judge {
         for slot in &due {
             self.evaluate(*slot);
         }
-        self.report_open_cases();
+        self.report_suspects();
         self.report_changes();
         let next = if is_backed_up {
             self.now + TICK_OPEN
@@ -73,7 +74,7 @@ impl Judge {
             if let Notice::TakenBack { node } = notice
                 && let Some(node) = self.world.nodes.get_mut(node)
             {
-                node.taken_back_at = Some(now);
+                node.revert_reported_at = Some(now);
             }
         }
         self.announce(reverts);
@@ -82,10 +83,10 @@ impl Judge {
         self.announce(orphans);
     }
 
-    /// Opens a case for each agent that has not been heard recently. It may have failed while no
+    /// Opens a suspicion for each agent that has not been heard recently. It may have failed while no
     /// aggregator ran, or together with all its observers. Its silence counts from now.
     ///
-    /// A node whose agent never joined has a case only while its kubelet does not echo, or is not bound
+    /// A node whose agent never joined has a suspicion only while its kubelet does not echo, or is not bound
     /// to, to see whether its host answers.
     fn suspect_unheard(&mut self) {
         let (now, view) = (self.now, self.view());
@@ -102,15 +103,15 @@ impl Judge {
         };
         let nodes = &self.world.nodes;
         let is_cleared =
-            |node: &Node| node.case.is_some() && !node.had_agent(now) && !is_late(node);
+            |node: &Node| node.suspicion.is_some() && !node.had_agent(now) && !is_late(node);
         let cleared = nodes.select_unsorted(is_cleared);
         let unheard = nodes.select(|node| is_unsuspected(node) && is_late(node));
         for slot in cleared {
-            self.world.nodes[slot].case = None;
+            self.world.nodes[slot].suspicion = None;
         }
         for slot in unheard {
             let me = self.config.me;
-            self.open_case(slot).accuse(me, now);
+            self.open_suspicion(slot).accuse(me, now);
         }
     }
 
@@ -119,7 +120,7 @@ impl Judge {
     fn confirm_silences(&mut self) {
         let (now, view) = (self.now, self.view());
         let silent = self.world.nodes.select_unsorted(|node| {
-            let answered_at = node.case.as_ref().and_then(Suspicion::tls_answered_at);
+            let answered_at = node.suspicion.as_ref().and_then(Suspicion::tls_answered_at);
             node.confirmed_at().is_none()
                 && !answered_at.is_within(now, DIRECT_CHECK_INTERVAL + TICK_IDLE)
                 && view.silence_began(node).is_some()
@@ -127,12 +128,12 @@ impl Judge {
         let stopped = self.world.nodes.select_unsorted(|node| {
             // A revert sets both times at once, and the kubelet may have died right after it.
             let is_objection = |at| at >= node.objections.voided_at();
-            node.case.is_some()
+            node.suspicion.is_some()
                 && node.heartbeats.last_heartbeat().is_some_and(is_objection)
                 && view.unanswered(node).is_silent_by(Wait::Witness)
         });
         for slot in silent {
-            self.world.nodes[slot].open_case(now).confirm(now);
+            self.world.nodes[slot].open_suspicion(now).confirm(now);
         }
         for slot in stopped {
             let node = &mut self.world.nodes[slot];
@@ -140,7 +141,7 @@ impl Judge {
             node.objections.void_evidence(last_heartbeat);
             if node.objections.trust_witnesses() {
                 // It was verified at the slow rate while its kubelet answered.
-                node.open_case(now).verify_at_full_rate(now);
+                node.open_suspicion(now).verify_at_full_rate(now);
             }
         }
     }
@@ -158,7 +159,7 @@ impl Judge {
         };
         for node in self.world.nodes.values_mut() {
             if node.failed_recently(now) {
-                node.open_case(now).widen(extent);
+                node.open_suspicion(now).widen(extent);
             }
         }
         if extent == Extent::Many && self.leadership.is_leader() && self.census.several_zones {
@@ -179,12 +180,12 @@ impl Judge {
                 since: now,
             });
             zone.nodes += 1;
-            if let Some(case) = &node.case
+            if let Some(suspicion) = &node.suspicion
                 && node.failed_recently(now)
                 && !node.is_marked()
             {
                 zone.failing += 1;
-                zone.since = zone.since.min(case.opened_at());
+                zone.since = zone.since.min(suspicion.opened_at());
             }
         }
         zones.retain(|name, zone| !name.is_unknown() && zone.failing * 2 > zone.nodes);
@@ -195,7 +196,7 @@ impl Judge {
                 && zones.get(&node.seen.zone).is_some_and(is_silent)
         };
         for slot in nodes.select_unsorted(is_unheard) {
-            self.open_case(slot);
+            self.open_suspicion(slot);
         }
     }
 
@@ -208,7 +209,7 @@ impl Judge {
         if std::mem::take(&mut self.has_new_members) {
             // A new member may be the only observer that reaches a suspect.
             for node in self.world.nodes.values_mut() {
-                node.observers.is_stale |= node.case.is_some();
+                node.observers.is_stale |= node.suspicion.is_some();
             }
         }
         self.rounds.expire(now);
@@ -227,16 +228,16 @@ impl Judge {
         self.takeover.report(silent, &mut self.outbox);
     }
 
-    /// Expires the rounds of the undecided cases that have waited too long for their turn. A node whose
+    /// Expires the rounds of the undecided suspicions that have waited too long for their turn. A node whose
     /// replicas are marked needs no recent rounds until its delay is about to end.
     fn expire_rounds(&mut self) {
         let needs_rounds = |node: &Node| {
             let left = node.marks.pods().map(|mark| self.delay_left(node, mark));
-            node.case.is_some() && node.is_undecided() && left <= Some(ANSWER_WITHIN)
+            node.suspicion.is_some() && node.is_undecided() && left <= Some(ANSWER_WITHIN)
         };
         for slot in self.world.nodes.select_unsorted(needs_rounds) {
-            if let Some(case) = &mut self.world.nodes[slot].case {
-                case.expire_rounds(self.now);
+            if let Some(suspicion) = &mut self.world.nodes[slot].suspicion {
+                suspicion.expire_rounds(self.now);
             }
         }
     }
@@ -323,9 +324,9 @@ impl Judge {
     }
 }
 
-/// Whether the node's agent should be running, and has no case yet.
+/// Whether the node's agent should be running, and has no suspicion yet.
 fn is_unsuspected(node: &Node) -> bool {
-    node.case.is_none() && !node.contact.has_left()
+    node.suspicion.is_none() && !node.contact.has_left()
 }
 
 /// How many of a zone's nodes are failing, and since when.
@@ -335,30 +336,31 @@ struct ZoneFailure {
     since: Moment,
 }
 
-/// When the open cases need the next tick, if no input arrives.
+/// When the open suspicions need the next tick, if no input arrives.
 fn next_deadline(view: &View<'_>) -> Moment {
     let now = view.now;
     let mut next = now + TICK_IDLE;
-    // The next round of a case that is not verified stays overdue.
-    let is_verified = |case: &&Suspicion| view.verifies(case);
+    // The next round of a suspicion that is not verified stays overdue.
+    let is_verified = |suspicion: &&Suspicion| view.verifies(suspicion);
     for node in view.world.nodes.values() {
         if is_urgent(node, now) {
-            if view.census.open > FEW_CASES_MAX {
-                // With so many cases, some round is always about to be due.
+            if view.census.open > FEW_SUSPICIONS_MAX {
+                // With so many suspicions, some round is always about to be due.
                 return now + TICK_OPEN;
             }
             next = next.min(now + TICK_OPEN);
         }
-        if let Some(case) = node.case.as_ref().filter(is_verified) {
-            next = next.min(case.next_round_at());
+        if let Some(suspicion) = node.suspicion.as_ref().filter(is_verified) {
+            next = next.min(suspicion.next_round_at());
         }
     }
     next
 }
 
-/// Whether the node's case may reach its failure threshold, or its replicas be restored, at any moment.
+/// Whether the node's suspicion may reach its failure threshold, or its replicas be restored, at any moment.
 fn is_urgent(node: &Node, now: Moment) -> bool {
-    let case = node.case.as_ref();
-    let fast = case.is_some_and(|case| now.since(case.fast_since()) < FAST_ROUNDS_FOR);
+    let suspicion = node.suspicion.as_ref();
+    let fast =
+        suspicion.is_some_and(|suspicion| now.since(suspicion.fast_since()) < FAST_ROUNDS_FOR);
     (fast && !node.is_marked() && !node.contact.has_left()) || node.restore.is_imminent(now)
 }

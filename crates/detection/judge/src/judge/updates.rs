@@ -58,7 +58,7 @@ impl Judge {
         }
         if contact.has_left() && contact.is_known() {
             // The agent left before its Node was listed, so the kubelet is checked directly.
-            self.open_case(slot);
+            self.open_suspicion(slot);
         }
     }
 
@@ -84,12 +84,12 @@ impl Judge {
         self.evaluate_if_pending(slot);
     }
 
-    /// A status of True or False reverts a mark, and the next episode needs new evidence. A kubelet with
+    /// A status of True or False reverts a mark, and the next incident needs new evidence. A kubelet with
     /// a stalled watch only updates its heartbeat time, and leaves the status Unknown.
     fn on_status_report(&mut self, slot: Slot) {
         let node = &mut self.world.nodes[slot];
         node.heartbeats.record_status_report(self.now);
-        self.stats.voided += u64::from(node.case.is_some());
+        self.stats.voided += u64::from(node.suspicion.is_some());
         self.scheduler.tick_soon(self.now);
         if !node.is_unknown()
             && let Some(mark) = node.marks.revert()
@@ -110,7 +110,7 @@ impl Judge {
         node.objections.record_revert(self.now, was_false);
         if was_false {
             self.reverts.record(self.now, node.name().clone());
-            self.stats.taken_back += 1;
+            self.stats.reverts += 1;
         }
     }
 
@@ -205,8 +205,8 @@ impl Judge {
     /// Notes an echo by either route.
     pub(super) fn note_echo(&mut self, slot: Slot) {
         let node = &mut self.world.nodes[slot];
-        if let Some(case) = &mut node.case {
-            case.record_kubelet_answer(self.now);
+        if let Some(suspicion) = &mut node.suspicion {
+            suspicion.record_kubelet_answer(self.now);
         }
         if node.is_missed() || node.confirmed_at().is_some() {
             let sees_majority = self.census.seen.is_majority();
@@ -234,14 +234,14 @@ impl Judge {
         };
         let (now, known) = (self.now, &mut self.world.nodes[slot]);
         self.leases.complete(now, known, read);
-        if known.case.is_some() {
+        if known.suspicion.is_some() {
             self.scheduler.tick_for_awaited(now, self.census.open);
         } else {
             self.scheduler.tick_soon(self.now);
         }
     }
 
-    /// A new leader waits its settling time before its first write, and restarts the cases that
+    /// A new leader waits its settling time before its first write, and restarts the suspicions that
     /// it did not verify as a follower.
     pub(super) fn on_leadership(&mut self, leads: bool) {
         if !self.leadership.set_leader(self.now, leads) {
@@ -254,7 +254,11 @@ impl Judge {
             self.echoes.note_election(self.now);
             self.inherit_marks();
             for node in self.world.nodes.values_mut() {
-                if !node.case.as_ref().is_some_and(Suspicion::hosts_aggregator) {
+                if !node
+                    .suspicion
+                    .as_ref()
+                    .is_some_and(Suspicion::hosts_aggregator)
+                {
                     node.heartbeats.reset_baseline();
                     // The observers from an earlier term are stale; the next round requests them.
                     node.observers.members.clear();
@@ -271,7 +275,12 @@ impl Judge {
         }
     }
 
-    pub(super) fn on_write_outcome(&mut self, node: &NodeRef, episode: u64, outcome: WriteOutcome) {
+    pub(super) fn on_write_outcome(
+        &mut self,
+        node: &NodeRef,
+        decision_id: u64,
+        outcome: WriteOutcome,
+    ) {
         let Some(slot) = self.world.nodes.slot(node) else {
             return;
         };
@@ -280,11 +289,11 @@ impl Judge {
             marks.forget();
             return self.remove_node(slot);
         }
-        let state = marks.complete(self.now, episode, outcome);
+        let state = marks.complete(self.now, decision_id, outcome);
         // The watch may have shown the mark before the writer reported it.
         if outcome == WriteOutcome::Written || state == Some(WriteState::WouldWrite) {
-            marks.record_episode(self.now);
-            self.stats.episodes += 1;
+            marks.record_incident(self.now);
+            self.stats.incidents += 1;
         } else if let Some(WriteState::RetryAt(_)) = state {
             self.restart_verification(slot);
         } else if outcome == WriteOutcome::PodsOnly {

@@ -125,11 +125,12 @@ pub(crate) fn stale_view(facts: &Facts, recent: Disruptions, ruling: Option<Ruli
 /// that the delay does not make them slower.
 ///
 /// Peers whose own paths are broken date a silence from the host's last packet, which may be 10 s too early.
-/// So it counts from at most one probe before its case was opened, after which verifiers would have ended it.
+/// So it counts from at most one probe before its suspicion was opened, after which verifiers would have ended it.
 pub(crate) fn node_mark_delay(facts: &Facts, mark: Ruling, delay: Duration) -> Option<Duration> {
     let left = |mark: Ruling| {
-        let case = facts.peers.suspected.filter(|_| mark.basis == Basis::Peers);
-        let at_most = case.map_or(Duration::MAX, |case| case.length() + PROBE_PERIOD);
+        let suspicion = facts.peers.suspected.filter(|_| mark.basis == Basis::Peers);
+        let at_most =
+            suspicion.map_or(Duration::MAX, |suspicion| suspicion.length() + PROBE_PERIOD);
         delay.saturating_sub(mark.silence.length().min(at_most))
     };
     let found_dead =

@@ -79,7 +79,7 @@ fn each_sign_of_a_network_fault_weakens_the_witnesses() {
         facts.stalled_watches_are_likely = true
     });
     check(Weakness::CameBack, Off::CameBack, |facts| {
-        facts.came_back = true
+        facts.has_just_reverted = true
     });
 }
 

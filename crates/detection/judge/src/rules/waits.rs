@@ -11,7 +11,7 @@
 //! server is lost, an unreachable node gets the API-loss wait instead of the breaker, no-witness and
 //! full waits. A worker that outlived the server and rarely renews its Lease gets it instead of the
 //! waits with witnesses too. If an unreachable node has also echoed, which shows a partition, the
-//! deaf-watch wait (70 s, for a stalled watch) replaces every wait.
+//! stalled-watch wait (70 s) replaces every wait.
 
 use std::time::Duration;
 
@@ -41,7 +41,7 @@ pub(crate) enum Silent {
 /// Returns the `usual` wait, or the longer one that replaces it while the node's watch may be stalled.
 pub(crate) const fn applicable(signs: StallSigns, usual: Wait) -> Wait {
     match usual {
-        _ if signs.is_missed && signs.stalled_watches_are_likely => Wait::DeafWatch,
+        _ if signs.is_missed && signs.stalled_watches_are_likely => Wait::StalledWatch,
         Wait::Witness | Wait::CutOff if !signs.watch_may_be_stalled => usual,
         _ if signs.is_missed && signs.api_server_was_lost => Wait::ApiLoss,
         // After either of these, control requests would not reveal a single stalled watch.
@@ -97,7 +97,7 @@ impl Unanswered {
             }
             Wait::Breaker => has_ended(self.trusted, wait),
             Wait::NoWitness => self.was_in_sight && has_ended(self.trusted, wait),
-            Wait::Full | Wait::ApiLoss | Wait::DeafWatch => false,
+            Wait::Full | Wait::ApiLoss | Wait::StalledWatch => false,
         }
     }
 }

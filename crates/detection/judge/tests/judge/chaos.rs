@@ -66,7 +66,7 @@ fn mesh_input(name: &str, event: Event) -> Input {
     let subject = key(Role::Agent, name);
     let other = key(Role::Agent, &format!("n{}", event.other));
     match event.kind % 12 {
-        0 => Input::Claim {
+        0 => Input::FailureReport {
             accuser: other,
             subject,
             finding: if event.flag {
@@ -113,7 +113,7 @@ fn api_input(cluster: &FakeCluster, name: &str, event: Event) -> Input {
     match event.kind % 12 {
         3 => Input::Written {
             node,
-            episode: u64::from(event.other),
+            decision_id: u64::from(event.other),
             outcome: WriteOutcome::Conflict,
         },
         4 => Input::Lease {

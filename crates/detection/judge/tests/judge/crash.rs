@@ -92,14 +92,14 @@ fn each_decision_carries_its_evidence() {
         panic!("{:?}", cluster.decisions);
     };
     let threshold = Profile::Default.timing(Step::Replicas).threshold;
-    for (decision, stood) in [(replicas, threshold), (node, DEFAULT_NODE_MARK_DELAY)] {
+    for (decision, duration) in [(replicas, threshold), (node, DEFAULT_NODE_MARK_DELAY)] {
         let evidence = &decision.evidence;
         assert_eq!(decision.rule, Rule::NoPacketFromHost);
         assert!(
             evidence.began >= failed_at,
             "the evidence began after the crash"
         );
-        assert!(evidence.stood >= stood);
+        assert!(evidence.duration >= duration);
         assert!(evidence.rounds >= 2);
         assert!(evidence.witnesses.len() >= evidence.need && evidence.need == 3);
         assert_eq!(evidence.weakness, None);
@@ -147,7 +147,7 @@ fn a_crash_in_a_two_node_cluster_is_marked_after_heartbeats_stop() {
 }
 
 #[test]
-fn a_second_crash_after_recovery_is_a_new_episode() {
+fn a_second_crash_after_recovery_is_a_new_incident() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     cluster.kill_and_await_node_mark("n3");
     cluster.run(secs(30));
@@ -164,28 +164,28 @@ fn a_second_crash_after_recovery_is_a_new_episode() {
     assert!(REPLICAS_LEAVE.contains(&replicas), "{replicas:?}");
     let node = cluster.node_marked_after("n3", failed_at).unwrap();
     assert!(NODE_FOLLOWS.contains(&node), "{node:?}");
-    let episodes: std::collections::BTreeSet<u64> = cluster
+    let incidents: std::collections::BTreeSet<u64> = cluster
         .decisions
         .iter()
         .filter(|(_, decision)| decision.verdict == Verdict::Unreachable)
-        .map(|(_, decision)| decision.episode)
+        .map(|(_, decision)| decision.decision_id)
         .collect();
     assert_eq!(
-        episodes.len(),
+        incidents.len(),
         4,
         "each step of each crash has its own number"
     );
 }
 
-/// Scenario 2: the threshold doubles from the third episode within 30 minutes.
+/// Scenario 2: the threshold doubles from the third incident within 30 minutes.
 #[test]
 fn repeated_crashes_double_the_failure_threshold() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     for factor in [1, 1, 2, 4, 8] {
         let threshold = Profile::Default.timing(Step::Replicas).threshold * factor;
         let took = millis(crash(&mut cluster, "n3") as u64);
-        let stood = cluster.decisions.last().unwrap().1.evidence.stood;
-        assert!(stood >= threshold, "{factor}: {stood:?}");
+        let duration = cluster.decisions.last().unwrap().1.evidence.duration;
+        assert!(duration >= threshold, "{factor}: {duration:?}");
         assert!(took < threshold + secs(3), "{factor}: {took:?}");
         cluster.run(secs(1));
         cluster.host("n3").power = true;

@@ -83,7 +83,7 @@ fn each_profile_and_delay_marks_the_replicas_and_the_node_in_time() {
             );
             let evidence = &cluster.decisions.last().unwrap().1.evidence;
             assert!(
-                evidence.stood >= profile.timing(Step::Node).threshold,
+                evidence.duration >= profile.timing(Step::Node).threshold,
                 "{case}"
             );
             cluster.run(secs(2));
@@ -212,7 +212,7 @@ fn the_node_is_marked_when_the_delay_ends() {
     );
     let explanation = cluster.judge.explain(&node_name("n3")).unwrap();
     assert_eq!(explanation.standing.node_mark_in, None);
-    assert_eq!((pod_marks(&cluster), explanation.episodes.len()), (1, 1));
+    assert_eq!((pod_marks(&cluster), explanation.incidents.len()), (1, 1));
 }
 
 #[test]
@@ -247,7 +247,7 @@ fn a_heartbeat_without_peers_counts_as_a_reverted_mark() {
     assert!(!may_mark_pods(&cluster));
     assert_eq!(cluster.verdict("n3"), Verdict::MeshCutOff);
     cluster.run(secs(60));
-    assert_eq!(cluster.judge.stats().taken_back, 1);
+    assert_eq!(cluster.judge.stats().reverts, 1);
     assert_eq!((pod_marks(&cluster), cluster.node_marks()), (1, 0));
 }
 
@@ -257,7 +257,7 @@ fn a_second_outage_gets_a_new_mark_and_a_whole_delay() {
     cluster.host("n3").power = true;
     cluster.run(secs(15));
     let explanation = cluster.judge.explain(&node_name("n3")).unwrap();
-    assert_eq!(explanation.episodes.len(), 1, "it counts for flap damping");
+    assert_eq!(explanation.incidents.len(), 1, "it counts for flap damping");
     let failed_at = cluster.now;
     cluster.kill("n3");
     cluster.run(secs(50));

@@ -5,7 +5,7 @@ use swimlet_judge::{ApiHealth, Input, Notice, Port, Profile, Rule, Verdict, Watc
 use super::fake_cluster::{FakeCluster, millis, node_name, secs};
 
 #[test]
-fn explain_lists_the_accusers_and_verifier_results_of_an_open_case() {
+fn explain_lists_the_accusers_and_verifier_results_of_an_open_suspicion() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     let name = node_name("n5");
     cluster.kill("n5");
@@ -19,9 +19,9 @@ fn explain_lists_the_accusers_and_verifier_results_of_an_open_case() {
     );
     assert!(explanation.accusers.iter().any(|accuser| accuser.unasked));
     let found = explanation.found.unwrap();
-    assert_eq!((found.verdict, found.ripe), (Verdict::Unreachable, false));
+    assert_eq!((found.verdict, found.is_due), (Verdict::Unreachable, false));
     let mut verifiers: Vec<_> = explanation
-        .words
+        .verifier_results
         .iter()
         .map(|result| result.who.member)
         .collect();
@@ -29,11 +29,11 @@ fn explain_lists_the_accusers_and_verifier_results_of_an_open_case() {
     verifiers.dedup();
     assert_eq!(
         verifiers.len(),
-        explanation.words.len(),
+        explanation.verifier_results.len(),
         "one result per verifier"
     );
     assert!(verifiers.len() >= 3);
-    for result in &explanation.words {
+    for result in &explanation.verifier_results {
         assert_eq!(
             (result.agent_silent, result.port),
             (true, Some(Port::Silent))

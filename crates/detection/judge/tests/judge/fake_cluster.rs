@@ -7,10 +7,10 @@ use std::ops::Range;
 use std::time::Duration;
 
 use swimlet_judge::{
-    AgentPod, AnswerSeen, Ask, Brakes, Config, Decision, Finding, HeartbeatRequest, Input, Judge,
-    LeaseRead, Lifecycle, MemberChange, Mode, NodeRef, NodeRoute, NodeSeen, Notice, OrderBasis,
-    Output, PodOrder, PodReport, Policy, Profile, ReadyCondition, ReadyStatus, Routes, Rule,
-    Switches, Verdict, WatchHealth, WriteOutcome,
+    AgentPod, AnswerSeen, Ask, BreakerStatus, Config, Decision, Finding, HeartbeatRequest, Input,
+    Judge, LeaseRead, Lifecycle, MemberChange, Mode, NodeRef, NodeRoute, NodeSeen, Notice,
+    OrderBasis, Output, PodOrder, PodReport, Policy, Profile, ReadyCondition, ReadyStatus, Routes,
+    Rule, Switches, Verdict, WatchHealth, WriteOutcome,
 };
 use swimlet_protocol::{
     AgentAnswer, Check, ClusterId, MemberKey, Moment, NodeName, PortAnswer, Role, Zone,
@@ -144,7 +144,7 @@ pub(super) struct FakeHost {
     /// The agent pod; `None` for a node that cannot be asked for a heartbeat.
     pub(super) pod: Option<AgentPod>,
     /// The kubelet's pod watch delivers nothing, so it does not echo.
-    pub(super) deaf_watch: bool,
+    pub(super) stalled_watch: bool,
     missed_since: Option<Moment>,
     next_claim: Moment,
     unknown_since: Option<Moment>,
@@ -197,7 +197,7 @@ pub(super) struct FakeCluster {
     /// When each successful Lease read was answered, and for which node.
     pub(super) successful_lease_reads: Vec<(Moment, String)>,
     /// Whether observers send failure reports.
-    pub(super) claims: bool,
+    pub(super) sends_reports: bool,
     /// A verifier receives only the first of the datagrams that are sent to it at once.
     pub(super) drops_extra_datagrams: bool,
     asked_last: BTreeMap<MemberKey, Moment>,
@@ -392,7 +392,7 @@ impl FakeCluster {
             lease_latency: millis(10),
             failing_lease_reads: 0,
             successful_lease_reads: Vec::new(),
-            claims: true,
+            sends_reports: true,
             drops_extra_datagrams: false,
             asked_last: BTreeMap::new(),
             verifications: 0,
@@ -462,7 +462,7 @@ impl FakeCluster {
                     requested: 0,
                     observed: Some(1),
                 }),
-                deaf_watch: false,
+                stalled_watch: false,
                 missed_since: None,
                 next_claim: self.now,
                 unknown_since: None,
@@ -620,8 +620,8 @@ impl FakeCluster {
         latest.map_or(PodOrder::Leave, |it| it.2)
     }
 
-    pub(super) fn brakes(&self) -> Brakes {
-        self.judge.brakes()
+    pub(super) fn breakers(&self) -> BreakerStatus {
+        self.judge.breakers()
     }
 
     /// Whether the judge has ordered the restore of a node's replicas.
@@ -801,7 +801,7 @@ impl FakeCluster {
                 }
             }
             Output::RequestThroughNode(node) => self.asked_nodes.push_back(node),
-            other @ (Output::OpenCases(_)
+            other @ (Output::SuspectedNodes(_)
             | Output::ApiHostSilent(_)
             | Output::StepDown { .. }
             | Output::SilentHosts(_)
@@ -907,7 +907,7 @@ impl FakeCluster {
             millis(15),
             Input::Written {
                 node: decision.node.clone(),
-                episode: decision.episode,
+                decision_id: decision.decision_id,
                 outcome,
             },
         );
@@ -1058,7 +1058,7 @@ impl FakeCluster {
         if renews {
             host.lease = host.lease.map(|lease| lease + 1);
         }
-        if let Some(pod) = host.pod.as_mut().filter(|_| !host.deaf_watch)
+        if let Some(pod) = host.pod.as_mut().filter(|_| !host.stalled_watch)
             && pod.observed.replace(pod.generation) != Some(pod.generation)
         {
             let (node, pod) = (node_name(name), Some(pod.clone()));
@@ -1123,7 +1123,7 @@ impl FakeCluster {
     /// its probe times out, the others after their indirect probes, and then all of them every
     /// second.
     fn probe(&mut self, name: &str) {
-        if !self.claims {
+        if !self.sends_reports {
             return;
         }
         let host = &self.hosts[name];
@@ -1199,7 +1199,7 @@ impl FakeCluster {
     pub(super) fn accuse(&mut self, accuser: MemberKey, subject: &str, silent: Duration) {
         self.schedule(
             millis(10),
-            Input::Claim {
+            Input::FailureReport {
                 accuser,
                 subject: self.hosts[subject].key,
                 finding: Finding::Missed { silent },

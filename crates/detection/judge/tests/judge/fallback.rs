@@ -205,7 +205,7 @@ fn lease_reads_stay_within_their_budget() {
         cluster.add(&format!("n{index}"), "a");
         cluster.host(&format!("n{index}")).agent = AgentState::Absent;
     }
-    cluster.claims = false;
+    cluster.sends_reports = false;
     set_regime(&mut cluster, Some(Regime::Relaxed));
     cluster.warm_up();
     cluster.run(secs(60));

@@ -14,10 +14,7 @@ fn a_healthy_cluster_causes_no_rounds_reads_or_decisions() {
     cluster.run(secs(600));
     assert!(cluster.decisions.is_empty() && cluster.writes.is_empty());
     let stats = cluster.judge.stats();
-    assert_eq!(
-        (stats.rounds, stats.lease_reads, stats.open_cases),
-        (0, 0, 0)
-    );
+    assert_eq!((stats.rounds, stats.lease_reads, stats.suspects), (0, 0, 0));
 }
 
 /// Scenario 6: a message from the accused refutes a report, even before verification.
@@ -29,7 +26,7 @@ fn a_member_whose_reports_are_refuted_is_ignored() {
     for burst in 0..4 {
         for name in &others {
             let subject = cluster.host(name).key;
-            cluster.feed(Input::Claim {
+            cluster.feed(Input::FailureReport {
                 accuser: accuses_all,
                 subject,
                 finding: Finding::Missed { silent: secs(6) },
@@ -45,7 +42,7 @@ fn a_member_whose_reports_are_refuted_is_ignored() {
             });
         }
         let discredited = others.len() as u64 * burst;
-        assert_eq!(cluster.judge.stats().claims_discredited, discredited);
+        assert_eq!(cluster.judge.stats().reports_discredited, discredited);
         cluster.run(secs(12));
     }
     assert!(cluster.judge.stats().rounds <= 1);
@@ -55,9 +52,9 @@ fn a_member_whose_reports_are_refuted_is_ignored() {
 /// may take longer.
 #[test]
 fn an_answer_to_any_member_resets_the_silence() {
-    for (silent, deaf_watch) in [(millis(1_500), true), (millis(3_500), false)] {
+    for (silent, stalled_watch) in [(millis(1_500), true), (millis(3_500), false)] {
         let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
-        cluster.host("n3").deaf_watch = deaf_watch;
+        cluster.host("n3").stalled_watch = stalled_watch;
         for _ in 0..40 {
             for (is_blocked, time) in [(true, silent), (false, millis(500))] {
                 let host = cluster.host("n3");
@@ -93,7 +90,7 @@ fn a_node_cut_off_from_its_peers_is_marked_at_most_once() {
                 .iter()
                 .any(|(_, notice)| matches!(notice, Notice::MeshCutOff { .. }))
         );
-        assert_eq!(cluster.judge.stats().taken_back, written as u64, "{name}");
+        assert_eq!(cluster.judge.stats().reverts, written as u64, "{name}");
         assert!(!cluster.order(&name).marks(), "{name}");
         total_marks += written;
         cluster.host(&name).side = 0;
@@ -207,7 +204,7 @@ fn witnesses_from_its_own_zone_alone_do_not_mark_a_live_node() {
 #[test]
 fn a_silence_begins_no_earlier_than_a_verifier_reached_the_node() {
     let mut cluster = FakeCluster::of(20, &["a", "b", "c"], Profile::Default);
-    cluster.claims = false;
+    cluster.sends_reports = false;
     cluster.kill("n5");
     let (failed_at, subject) = (cluster.now, cluster.hosts["n5"].key);
     for host in cluster.hosts.values_mut().filter(|host| host.zone != "a") {

@@ -79,7 +79,7 @@ fn nothing_but_a_hang_of_both_programs_is_marked_early() {
         |cluster| cluster.host("n3").agent = AgentState::Running,
         |cluster| cluster.leave("n3"),
         |cluster| cluster.denies_requests = true,
-        |cluster| cluster.update_hosts(0..9, |host| host.deaf_watch = true),
+        |cluster| cluster.update_hosts(0..9, |host| host.stalled_watch = true),
         |cluster| {
             cluster.run(secs(5));
             recover(cluster.host("n3"));
@@ -138,11 +138,11 @@ fn only_the_kubelet_ends_the_mark() {
 
 #[test]
 fn the_replicas_return_within_a_second_of_the_kubelet_even_without_an_echo() {
-    for deaf_watch in [false, true] {
+    for stalled_watch in [false, true] {
         let mut cluster = after_a_hang();
         cluster.run(secs(13));
         let host = cluster.host("n3");
-        (host.deaf_watch, host.heartbeats_stopped) = (deaf_watch, deaf_watch);
+        (host.stalled_watch, host.heartbeats_stopped) = (stalled_watch, stalled_watch);
         recover(host);
         cluster.run_until(secs(1), |cluster| cluster.order("n3") == Restore);
     }
@@ -199,7 +199,7 @@ fn an_agent_alone_restores_nothing_after_an_election_or_a_silence() {
         assert!(!cluster.was_restored("n3"));
         // Its port shows that the kubelet is back, before any echo does.
         let host = cluster.host("n3");
-        (host.kubelet, host.deaf_watch) = (Kubelet::Works, true);
+        (host.kubelet, host.stalled_watch) = (Kubelet::Works, true);
         cluster.run_until(secs(2), |cluster| cluster.order("n3") == Restore);
     }
 }

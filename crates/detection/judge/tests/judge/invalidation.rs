@@ -146,7 +146,7 @@ fn a_new_heartbeat_time_with_status_unknown_is_not_a_recovery() {
     cluster.run_until(secs(30), |cluster| cluster.verdict("n3") == Verdict::Alive);
 }
 
-/// A rejected write is never replayed. Each new decision has its own episode number.
+/// A rejected write is never replayed. Each new decision has its own ID.
 #[test]
 fn a_rejected_write_is_decided_again_on_new_rounds() {
     use WriteOutcome::{Conflict, Failed, Superseded};
@@ -171,7 +171,7 @@ fn a_rejected_write_is_decided_again_on_new_rounds() {
                     (refused.verdict, next.verdict),
                     (Verdict::Unreachable, Verdict::Unreachable)
                 );
-                assert!(next.episode > refused.episode);
+                assert!(next.decision_id > refused.decision_id);
                 assert!(next.evidence.rounds <= 3, "each decision uses new rounds");
                 assert!(at.since(*before) >= secs(1));
             }
@@ -195,7 +195,7 @@ fn a_rejected_write_is_not_repeated_once_the_node_answers() {
 }
 
 #[test]
-fn observe_mode_reports_each_step_of_each_episode_once() {
+fn observe_mode_reports_each_step_of_each_incident_once() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     cluster.enforce = false;
     for _ in 0..2 {

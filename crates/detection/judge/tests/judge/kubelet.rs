@@ -183,7 +183,10 @@ fn a_repeated_decision_keeps_the_true_age_of_its_evidence() {
     let mut marks = cluster.decisions.clone();
     marks.retain(|(_, it)| it.verdict.reason().is_some());
     for (at, decision) in &marks {
-        assert_eq!(decision.evidence.stood, at.since(decision.evidence.began));
+        assert_eq!(
+            decision.evidence.duration,
+            at.since(decision.evidence.began)
+        );
     }
     assert!(marks.last().unwrap().1.is_overdue);
 }

@@ -146,7 +146,7 @@ fn a_failed_check_does_not_mark_an_hourly_kubelet_that_cannot_be_asked() {
 
 #[test]
 fn a_request_that_a_kubelet_has_outlived_marks_it_no_more_but_a_new_one_does() {
-    let mut cluster = cluster(|host| (host.reports_status, host.deaf_watch) = (false, true));
+    let mut cluster = cluster(|host| (host.reports_status, host.stalled_watch) = (false, true));
     cluster.run(secs(1000));
     assert!(cluster.is_ready("n0"), "it has answered through its Node");
     cluster.report_status("n0", ReadyStatus::True);

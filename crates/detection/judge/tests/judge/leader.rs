@@ -1,7 +1,7 @@
 //! Leader changes, API outages, operator pauses and holds.
 
 use swimlet_judge::{
-    ApiHealth, Brake, Input, Notice, Profile, ReadyStatus, Rule, Step, StepDownReason, Verdict,
+    ApiHealth, Breaker, Input, Notice, Profile, ReadyStatus, Rule, Step, StepDownReason, Verdict,
     WatchHealth,
 };
 use swimlet_protocol::Role;
@@ -36,7 +36,7 @@ fn a_new_leader_marks_an_earlier_crash_after_one_detection_interval() {
 }
 
 #[test]
-fn losing_leadership_stops_an_open_case_until_the_next_election() {
+fn losing_leadership_stops_an_open_suspicion_until_the_next_election() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     cluster.kill("n3");
     cluster.run(secs(2));
@@ -241,8 +241,8 @@ fn a_new_leader_reports_breakers_that_tripped_before_its_election() {
     cluster.feed(Input::Leadership(true));
     cluster.run(secs(180));
     let is_zone_confirmation = |notice: &Notice| {
-        let brake = Brake::Graded;
-        [Notice::BrakeOn { brake }, Notice::BrakeOff { brake }].contains(notice)
+        let breaker = Breaker::ZoneConfirmation;
+        [Notice::BrakeOn { breaker }, Notice::BrakeOff { breaker }].contains(notice)
     };
     let notices: Vec<Notice> = cluster
         .notices
@@ -250,10 +250,10 @@ fn a_new_leader_reports_breakers_that_tripped_before_its_election() {
         .map(|(_, notice)| notice.clone())
         .filter(is_zone_confirmation)
         .collect();
-    let brake = Brake::Graded;
+    let breaker = Breaker::ZoneConfirmation;
     assert_eq!(
         notices,
-        [Notice::BrakeOn { brake }, Notice::BrakeOff { brake }]
+        [Notice::BrakeOn { breaker }, Notice::BrakeOff { breaker }]
     );
 }
 

@@ -4,18 +4,18 @@ use std::net::IpAddr;
 use std::ops::Range;
 use std::time::Duration;
 
-use swimlet_judge::{Brake, Input, Notice, Output, Profile, Rule, Step, Verdict};
+use swimlet_judge::{Breaker, Input, Notice, Output, Profile, Rule, Step, Verdict};
 use swimlet_protocol::{Check, Role};
 
 use super::fake_cluster::Mark::Replicas;
 use super::fake_cluster::{AgentState, FakeCluster, both_steps, key, millis, secs};
 
 /// Whether the judge has emitted a notice that the breaker tripped.
-fn tripped(cluster: &FakeCluster, brake: Brake) -> bool {
+fn tripped(cluster: &FakeCluster, breaker: Breaker) -> bool {
     cluster
         .notices
         .iter()
-        .any(|(_, notice)| *notice == Notice::BrakeOn { brake })
+        .any(|(_, notice)| *notice == Notice::BrakeOn { breaker })
 }
 
 /// Scenario 19.
@@ -32,9 +32,9 @@ fn one_failed_zone_of_three_is_marked_within_8_s() {
         let took = cluster.marked_after(&name, failed_at).unwrap();
         assert!(took <= secs(8), "{name}: {took:?}");
     }
-    let brake = Brake::Graded;
+    let breaker = Breaker::ZoneConfirmation;
     let mut notices = cluster.notices.iter();
-    let warning = notices.find(|(_, notice)| *notice == Notice::BrakeOn { brake });
+    let warning = notices.find(|(_, notice)| *notice == Notice::BrakeOn { breaker });
     assert!(
         warning.is_some_and(|(at, _)| *at < cluster.writes[0].at),
         "the notice precedes the first mark"
@@ -135,7 +135,7 @@ fn a_node_that_is_verified_without_an_accuser_counts_as_alive() {
         "{:?}",
         cluster.now.since(failed_at)
     );
-    assert!(!tripped(&cluster, Brake::Minority));
+    assert!(!tripped(&cluster, Breaker::Quorum));
     cluster.run(secs(60));
     assert_eq!((cluster.marked_nodes(), cluster.node_marks()), (6, 6));
 }
@@ -150,7 +150,7 @@ fn one_failed_zone_of_two_is_marked_after_heartbeats_stop() {
     });
     cluster.run(secs(15));
     assert_eq!(cluster.decided_marks, []);
-    assert!(tripped(&cluster, Brake::Minority));
+    assert!(tripped(&cluster, Breaker::Quorum));
     cluster.run_until(secs(60), |cluster| cluster.marked_nodes() == 10);
     assert!(
         cluster
@@ -195,7 +195,7 @@ fn a_leader_stays_if_no_other_aggregator_sees_more() {
         }
         cluster.run(secs(1));
     }
-    (cluster.outputs).retain(|output| !matches!(output, Output::OpenCases(_)));
+    (cluster.outputs).retain(|output| !matches!(output, Output::SuspectedNodes(_)));
     assert!(cluster.outputs.is_empty(), "{:?}", cluster.outputs);
     assert_eq!((cluster.marked_nodes(), cluster.node_marks()), (20, 20));
 }
@@ -208,20 +208,17 @@ fn an_uninstall_is_reported_and_marks_nothing() {
         cluster.leave(&format!("n{index}"));
         cluster.run(secs(5));
     }
-    assert!(tripped(&cluster, Brake::CoveredByNone));
+    assert!(tripped(&cluster, Breaker::AgentsLeft));
     cluster.run(secs(900));
     assert_eq!(cluster.decided_marks, []);
-    assert!(
-        cluster.brakes().covered_by_none,
-        "the state does not expire"
-    );
+    assert!(cluster.breakers().agents_left, "the state does not expire");
     cluster.kill("n3");
     cluster.run_until(secs(60), |cluster| cluster.marks("n3").len() == 1);
 }
 
 /// For 6.5 s, three members report the `missed` nodes, and no member reports any other.
 fn miss_only(cluster: &mut FakeCluster, missed: Range<usize>) {
-    cluster.claims = false;
+    cluster.sends_reports = false;
     let accusers = ["n0", "n1", "n2"].map(|name| cluster.hosts[name].key);
     for step in 1..14 {
         for subject in missed.clone().map(|index| format!("n{index}")) {
@@ -242,7 +239,7 @@ fn the_quorum_check_detects_a_partition_before_most_nodes_are_missed() {
         (host.side, host.heartbeats_stopped) = (1, true)
     });
     miss_only(&mut cluster, 9..16);
-    assert!(cluster.brakes().seen.is_majority(), "it misses 7 of 20");
+    assert!(cluster.breakers().seen.is_majority(), "it misses 7 of 20");
     assert_eq!(cluster.decided_marks, []);
 }
 
@@ -254,7 +251,7 @@ fn rounds_from_a_partition_do_not_mark_a_node_after_it_heals() {
         (host.side, host.heartbeats_stopped) = (1, true)
     });
     miss_only(&mut cluster, 9..11);
-    assert!(cluster.brakes().seen.is_majority(), "it misses 2 of 24");
+    assert!(cluster.breakers().seen.is_majority(), "it misses 2 of 24");
     cluster.update_hosts(9..24, |host| host.side = 0);
     for index in 11..24 {
         cluster.feed(Input::Report {
@@ -271,17 +268,17 @@ fn rounds_from_a_partition_do_not_mark_a_node_after_it_heals() {
 
 /// Scenario 18: the quorum from when the silence began is no longer valid.
 #[test]
-fn a_partition_that_begins_during_an_open_case_prevents_the_mark() {
+fn a_partition_that_begins_during_an_open_suspicion_prevents_the_mark() {
     let mut cluster = FakeCluster::of(24, &["a", "b", "c"], Profile::Default);
     cluster.host("n9").power = false;
     cluster.run(secs(1));
-    assert_eq!(cluster.judge.stats().open_cases, 1);
+    assert_eq!(cluster.judge.stats().suspects, 1);
     cluster.host("n9").power = true;
     cluster.update_hosts(9..24, |host| {
         (host.side, host.heartbeats_stopped) = (1, true)
     });
     // No observer has reported the other nodes yet.
-    cluster.claims = false;
+    cluster.sends_reports = false;
     cluster.run(secs(10));
     assert_eq!(cluster.decided_marks, []);
 }
@@ -297,9 +294,9 @@ fn without_a_quorum_a_crash_is_marked_once_the_kubelet_is_silent() {
     assert_eq!(cluster.marks("n15"), [Replicas(Verdict::Unreachable)]);
 }
 
-/// An old case is verified only every 10 s, but a quorum check expires within 2 s.
+/// An old suspicion is verified only every 10 s, but a quorum check expires within 2 s.
 #[test]
-fn an_old_case_gets_a_new_quorum_check_when_its_hold_ends() {
+fn an_old_suspicion_gets_a_new_quorum_check_when_its_hold_ends() {
     let mut cluster = FakeCluster::of(20, &["a", "b", "c"], Profile::Default);
     cluster.update_hosts(0..20, |host| host.lease = None);
     cluster.run(secs(20));
@@ -464,14 +461,14 @@ fn zone_confirmation_is_reported_once_while_nodes_come_and_go() {
     let mut cluster = FakeCluster::of(30, &["a", "b", "c"], Profile::Cautious);
     for _ in 0..5 {
         cluster.update_hosts([0, 3, 6, 9], |host| host.power = false);
-        cluster.run_until(secs(10), |cluster| cluster.brakes().graded);
+        cluster.run_until(secs(10), |cluster| cluster.breakers().zone_confirmation);
         cluster.run(secs(3));
         cluster.update_hosts([0, 3, 6, 9], |host| host.power = true);
         cluster.run(secs(3));
-        assert!(cluster.brakes().graded);
+        assert!(cluster.breakers().zone_confirmation);
     }
     cluster.run(secs(70));
-    assert!(!cluster.brakes().graded);
+    assert!(!cluster.breakers().zone_confirmation);
 }
 
 /// Zone confirmation counts only the failures of the last minute.
@@ -481,7 +478,7 @@ fn an_earlier_mass_failure_does_not_delay_a_later_single_crash() {
     cluster.update_hosts([0, 3, 6, 9], |host| host.power = false);
     cluster.run_until(secs(20), |cluster| cluster.marked_nodes() == 4);
     cluster.run(secs(120));
-    assert!(!cluster.brakes().graded);
+    assert!(!cluster.breakers().zone_confirmation);
     cluster.update_hosts((0..30).filter(|index| index % 3 == 2), |host| {
         host.frozen_verifier = true;
     });
@@ -501,7 +498,7 @@ fn all_six_zones_confirm_a_mass_failure_in_time() {
     cluster.update_hosts(rack.clone(), |host| host.power = false);
     cluster.run_until(secs(30), |cluster| cluster.marked_nodes() == rack.len());
     assert!(
-        tripped(&cluster, Brake::Graded),
+        tripped(&cluster, Breaker::ZoneConfirmation),
         "the failure trips zone confirmation"
     );
     let slowest = cluster
@@ -531,7 +528,7 @@ fn a_zone_without_observers_need_not_confirm() {
     }
     cluster.run_until(secs(30), |cluster| cluster.marked_nodes() == 4);
     assert!(
-        tripped(&cluster, Brake::Graded),
+        tripped(&cluster, Breaker::ZoneConfirmation),
         "the failure trips zone confirmation"
     );
     let slowest = cluster
@@ -552,7 +549,7 @@ fn a_zone_whose_verifiers_never_had_a_path_need_not_confirm() {
     cluster.update_hosts([0, 3, 6, 9], |host| host.power = false);
     cluster.run_until(secs(30), |cluster| cluster.marked_nodes() == 4);
     assert!(
-        tripped(&cluster, Brake::Graded),
+        tripped(&cluster, Breaker::ZoneConfirmation),
         "the failure trips zone confirmation"
     );
     let slowest = cluster
@@ -563,13 +560,13 @@ fn a_zone_whose_verifiers_never_had_a_path_need_not_confirm() {
     assert!(slowest <= Some(secs(12)), "{slowest:?}");
 }
 
-/// With many open cases, the observers' own probes count as one round. Their answers as verifiers
+/// With many open suspicions, the observers' own probes count as one round. Their answers as verifiers
 /// must not be counted that way too.
 #[test]
 fn verifier_answers_are_not_counted_twice_in_a_mass_failure() {
     let mut cluster = FakeCluster::of(120, &["a", "b", "c"], Profile::Default);
     // Only the sweep notices the failures.
-    cluster.claims = false;
+    cluster.sends_reports = false;
     cluster.update_hosts((0..120).filter(|index| index % 2 == 0), |host| {
         host.power = false;
     });
@@ -613,9 +610,9 @@ fn a_verifier_that_checked_only_one_of_two_addresses_is_no_witness() {
         live_host.agent,
         live_host.heartbeats_stopped,
     ) = (true, AgentState::Killed, true);
-    cluster.claims = false;
+    cluster.sends_reports = false;
     cluster.drops_extra_datagrams = true;
-    // Only aggregators verify. The first case gets its own round. Later rounds are in name order,
+    // Only aggregators verify. The first suspicion gets its own round. Later rounds are in name order,
     // so a datagram's 38 entries end between the live node's two addresses.
     cluster.update_hosts([50, 51], |host| host.frozen_verifier = true);
     for index in [9].into_iter().chain((0..21).filter(|index| *index != 9)) {

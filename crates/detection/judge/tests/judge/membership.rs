@@ -174,7 +174,7 @@ fn a_member_without_a_heard_age_leaves_its_node_unmonitored() {
     assert_eq!(cluster.decided_marks, []);
     assert_eq!(cluster.verdict("n3"), Verdict::Unmonitored);
     assert_eq!(cluster.verdict("n4"), Verdict::Unmonitored);
-    // With an age the node is monitored, and the sweep opens a case for it.
+    // With an age the node is monitored, and the sweep opens a suspicion for it.
     cluster.feed(agent(MemberChange::Joined, "n4", Some(secs(600))));
     cluster.run_until(secs(60), |cluster| !cluster.marks("n4").is_empty());
     assert!(cluster.marks("n3").is_empty());

@@ -1,6 +1,6 @@
 //! Planned work, and the notices that it needs no operator for.
 
-use swimlet_judge::{Brake, Lifecycle, Notice, Plan, Profile, Verdict};
+use swimlet_judge::{Breaker, Lifecycle, Notice, Plan, Profile, Verdict};
 
 use super::fake_cluster::{AgentState, FakeCluster, FakeHost, node_name, secs};
 
@@ -54,12 +54,12 @@ fn an_outage_is_planned_only_if_the_node_was_so_before_it_failed() {
 
 #[test]
 fn a_breaker_is_planned_unless_the_other_failures_would_trip_it() {
-    for (brake, cordoned, failed, is_planned) in [
-        (Brake::Graded, 3, 3, true),
-        (Brake::Graded, 3, 5, true),
-        (Brake::Graded, 2, 5, false),
-        (Brake::Minority, 7, 7, true),
-        (Brake::Minority, 1, 7, false),
+    for (breaker, cordoned, failed, is_planned) in [
+        (Breaker::ZoneConfirmation, 3, 3, true),
+        (Breaker::ZoneConfirmation, 3, 5, true),
+        (Breaker::ZoneConfirmation, 2, 5, false),
+        (Breaker::Quorum, 7, 7, true),
+        (Breaker::Quorum, 1, 7, false),
     ] {
         let (mut cluster, names) = (healthy(), Vec::from_iter((3..10).map(|n| format!("n{n}"))));
         for name in &names[..cordoned] {
@@ -68,13 +68,13 @@ fn a_breaker_is_planned_unless_the_other_failures_would_trip_it() {
         cluster.run(secs(2));
         names[..failed].iter().for_each(|name| cluster.kill(name));
         cluster.run(secs(30));
-        let brakes = cluster.brakes();
+        let breakers = cluster.breakers();
         assert!(
-            brakes.graded && brakes.minority == (failed == 7),
-            "{brakes:?}"
+            breakers.zone_confirmation && breakers.quorum == (failed == 7),
+            "{breakers:?}"
         );
         assert_eq!(
-            cluster.judge.is_planned(brake),
+            cluster.judge.is_planned(breaker),
             is_planned,
             "{cordoned} of {failed}"
         );
@@ -91,8 +91,8 @@ fn agents_that_leave_with_their_drained_nodes_are_no_uninstall() {
         cluster.run(secs(2));
         names.iter().for_each(|name| cluster.leave(name));
         cluster.run(secs(10));
-        assert!(cluster.brakes().covered_by_none);
-        assert_eq!(cluster.judge.is_planned(Brake::CoveredByNone), is_cordoned);
+        assert!(cluster.breakers().agents_left);
+        assert_eq!(cluster.judge.is_planned(Breaker::AgentsLeft), is_cordoned);
     }
 }
 
@@ -126,7 +126,7 @@ fn holds_after_a_failure_explain_its_breaker() {
         prepare(&mut cluster, name, |host| host.hold = true);
     }
     cluster.run(secs(2));
-    assert!(cluster.judge.is_planned(Brake::Minority));
+    assert!(cluster.judge.is_planned(Breaker::Quorum));
 }
 
 /// Its verdict is as old as the aggregator, and dates no failure.

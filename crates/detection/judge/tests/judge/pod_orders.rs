@@ -47,9 +47,9 @@ fn an_announced_shutdown_ends_the_delay_once_the_host_is_silent() {
 }
 
 #[test]
-fn the_open_cases_are_listed_only_while_replicas_depend_on_them() {
+fn the_suspects_are_listed_only_while_replicas_depend_on_them() {
     let mut cluster = after_a_crash(Mode::Enforce);
-    let only_n3 = Output::OpenCases([node_name("n3")].into());
+    let only_n3 = Output::SuspectedNodes([node_name("n3")].into());
     assert_eq!(cluster.outputs.last(), Some(&only_n3));
     cluster.run(secs(35));
     cluster.outputs.clear();
@@ -233,7 +233,7 @@ fn back_under_our_mark() -> FakeCluster {
     cluster.kill("n3");
     cluster.run(secs(600));
     assert_eq!(cluster.order("n3"), MarkRemaining);
-    (cluster.host("n3").power, cluster.host("n3").deaf_watch) = (true, true);
+    (cluster.host("n3").power, cluster.host("n3").stalled_watch) = (true, true);
     cluster.host("n3").reports_status = false;
     cluster.host("n3").reverts_marks = false;
     cluster.run_until(secs(11), |cluster| cluster.order("n3") == Leave);
@@ -351,7 +351,7 @@ fn a_circuit_breaker_spares_them_unless_kubernetes_saw_the_heartbeats_stop() {
     marked_by_another(&mut cluster, "n6", "NodeStatusUnknown");
     cluster.update_hosts([0, 3, 6, 9], |host| host.power = false);
     cluster.run(secs(32));
-    assert!(cluster.brakes().graded);
+    assert!(cluster.breakers().zone_confirmation);
     assert_eq!(
         (cluster.order("n3"), cluster.order("n6")),
         (Leave, MarkRemaining)

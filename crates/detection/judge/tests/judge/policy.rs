@@ -1,4 +1,4 @@
-//! Policies: a profile for each pool, changes during a case, and the limit on marked nodes.
+//! Policies: a profile for each pool, changes during a suspicion, and the limit on marked nodes.
 
 use swimlet_judge::{Input, Limit, Mode, Percent, Policy, Profile, Rule, Step, Verdict};
 
@@ -37,7 +37,7 @@ fn a_new_leader_waits_one_detection_of_each_nodes_profile() {
 }
 
 #[test]
-fn an_open_case_continues_under_a_new_profile() {
+fn an_open_suspicion_continues_under_a_new_profile() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     cluster.kill("n3");
     cluster.run(secs(2));
@@ -93,10 +93,10 @@ fn a_pool_limit_suppresses_marks_until_heartbeats_stop() {
         cluster.run(secs(15));
         assert_eq!(cluster.marks("n13").len(), 1, "another pool");
         assert_eq!(cluster.writes.len(), allowed + 1, "{limit:?}");
-        assert!(cluster.brakes().share);
+        assert!(cluster.breakers().pool_limit);
         cluster.run(secs(20));
         assert_eq!(cluster.writes.len(), 4, "{limit:?}");
-        assert!(!cluster.brakes().share);
+        assert!(!cluster.breakers().pool_limit);
     }
 }
 

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use swimlet_judge::{
-    Finding, GRADED_WITHIN, IN_TREE_GRACE, Input, LATE_LOOK, LATE_MAX, Profile, ReadyStatus, Rule,
-    Step, Verdict,
+    Finding, IN_TREE_GRACE, Input, LATE_LOOK, LATE_MAX, MASS_FAILURE_WITHIN, Profile, ReadyStatus,
+    Rule, Step, Verdict,
 };
 use swimlet_protocol::{AgentAnswer, Answer, Bounded, PortAnswer, Role, Verified};
 
@@ -206,7 +206,7 @@ fn queued_inputs_are_handled_before_a_late_tick() {
     });
     assert_eq!(cluster.decided_marks, []);
     cluster.host("n3").power = true;
-    cluster.feed(Input::Claim {
+    cluster.feed(Input::FailureReport {
         accuser: key(Role::Agent, "n1"),
         subject: key(Role::Agent, "n3"),
         finding: Finding::Answered,
@@ -226,7 +226,7 @@ fn a_late_tick_is_postponed_only_once() {
     for _ in 0..20 {
         cluster.stop(millis(480));
         for accuser in ["n1", "n2"] {
-            cluster.feed(Input::Claim {
+            cluster.feed(Input::FailureReport {
                 accuser: key(Role::Agent, accuser),
                 subject: key(Role::Agent, "n3"),
                 finding: Finding::Missed {
@@ -305,13 +305,13 @@ fn a_pause_does_not_count_towards_the_zone_confirmation_window() {
     for signal in ALL_SIGNALS {
         let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
         cluster.update_hosts([0, 1, 2], |host| host.power = false);
-        cluster.run_until(secs(10), |cluster| cluster.brakes().graded);
+        cluster.run_until(secs(10), |cluster| cluster.breakers().zone_confirmation);
         cluster.run(secs(10));
-        cluster.pause(GRADED_WITHIN, signal);
-        cluster.run(GRADED_WITHIN - secs(13));
-        assert!(cluster.brakes().graded, "{signal:?}");
+        cluster.pause(MASS_FAILURE_WITHIN, signal);
+        cluster.run(MASS_FAILURE_WITHIN - secs(13));
+        assert!(cluster.breakers().zone_confirmation, "{signal:?}");
         cluster.run(secs(6));
-        assert!(!cluster.brakes().graded, "{signal:?}");
+        assert!(!cluster.breakers().zone_confirmation, "{signal:?}");
     }
 }
 
@@ -336,7 +336,7 @@ fn a_marked_node_keeps_its_verdict_across_a_pause() {
     }
 }
 
-/// No agent was heard during the pause, which must neither open cases nor trip the quorum breaker.
+/// No agent was heard during the pause, which must neither open suspicions nor trip the quorum breaker.
 #[test]
 fn agents_get_time_to_report_after_a_pause() {
     for signal in ALL_SIGNALS {
@@ -344,7 +344,11 @@ fn agents_get_time_to_report_after_a_pause() {
         let rounds = cluster.judge.stats().rounds;
         cluster.pause(secs(120), signal);
         cluster.run(secs(60));
-        assert_eq!(cluster.judge.stats().rounds, rounds, "no case was opened");
+        assert_eq!(
+            cluster.judge.stats().rounds,
+            rounds,
+            "no suspicion was opened"
+        );
         assert!(cluster.outputs.is_empty(), "{:?}", cluster.outputs);
         assert!(cluster.notices.is_empty(), "{:?}", cluster.notices);
         assert!(cluster.decided_marks.is_empty());

@@ -249,9 +249,9 @@ fn silent_nodes_are_not_marked_right_after_the_pause_annotation_is_removed() {
     cluster.feed(Input::LeasesSuffice(true));
     cluster.feed(Input::Paused(true));
     let host = cluster.host("n5");
-    (host.reported_checks, host.deaf_watch) = (Some((Check::Failing, Check::Passing)), true);
+    (host.reported_checks, host.stalled_watch) = (Some((Check::Failing, Check::Passing)), true);
     let host = cluster.host("n6");
-    (host.side, host.port_baseline, host.deaf_watch) = (1, false, true);
+    (host.side, host.port_baseline, host.stalled_watch) = (1, false, true);
     cluster.update_hosts(0..20, |host| host.reports_status = false);
     cluster.run(secs(120));
     cluster.feed(Input::Paused(false));

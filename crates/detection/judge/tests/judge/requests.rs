@@ -33,7 +33,7 @@ fn asked(cluster: &FakeCluster, name: &str) -> usize {
 fn a_missing_echo_does_not_count_while_controls_go_unanswered() {
     let mut cluster = without_leases(20, &["a"]);
     cluster.feed(Input::LeasesSuffice(false));
-    cluster.update_hosts(0..20, |host| host.deaf_watch = true);
+    cluster.update_hosts(0..20, |host| host.stalled_watch = true);
     cluster.update_hosts(15..19, |host| host.power = false);
     cluster.run(secs(120));
     assert_eq!(cluster.decided_marks, []);
@@ -53,7 +53,7 @@ fn a_kubelet_that_refuted_the_witnesses_may_echo_late_but_is_marked_within_25_s(
         cluster.run_until(secs(5), |it| {
             matches!(status(it, "n15"), RequestStatus::Answered { .. })
         });
-        cluster.host("n15").deaf_watch = true;
+        cluster.host("n15").stalled_watch = true;
         cluster.run(secs(21));
         assert_eq!(cluster.decided_marks, [], "{profile:?}");
         cluster.run(secs(4));
@@ -73,7 +73,7 @@ fn an_old_kubelet_is_not_asked() {
         ..pod(1, 0, 1)
     };
     let old_kubelet = cluster.host("n15");
-    (old_kubelet.pod, old_kubelet.deaf_watch) = (Some(old), true);
+    (old_kubelet.pod, old_kubelet.stalled_watch) = (Some(old), true);
     cluster.send_pod("n15");
     cluster.update_hosts(15..19, |host| host.power = false);
     cluster.run(secs(60));
@@ -88,7 +88,7 @@ fn an_old_kubelet_is_not_asked() {
 #[test]
 fn a_kubelet_that_sends_other_heartbeats_gets_the_whole_grace_period() {
     let mut cluster = without_leases(20, &["a", "b", "c"]);
-    cluster.host("n15").deaf_watch = true;
+    cluster.host("n15").stalled_watch = true;
     cluster.host("n15").side = 1;
     cluster.run(secs(8));
     cluster.report_status("n15", ReadyStatus::True);
@@ -148,7 +148,7 @@ fn a_pause_and_a_hold_stop_requests() {
 fn a_dead_node_is_marked_although_its_pods_observed_generation_is_ahead() {
     let mut cluster = without_leases(20, &["a", "b", "c"]);
     let restored = cluster.host("n15");
-    (restored.pod, restored.deaf_watch) = (Some(pod(1, 0, 100)), true);
+    (restored.pod, restored.stalled_watch) = (Some(pod(1, 0, 100)), true);
     cluster.send_pod("n15");
     cluster.host("n15").power = false;
     cluster.run(secs(60));

@@ -18,7 +18,7 @@ fn without_verification_accusations_alone_mark_a_live_node() {
     };
     let (with, without) = with_and_without(off, |switches| {
         let mut cluster = FakeCluster::with_switches(12, &["a", "b", "c"], switches);
-        cluster.host("n3").deaf_watch = true;
+        cluster.host("n3").stalled_watch = true;
         for _ in 0..30 {
             for accuser in ["n1", "n2", "n4", "n6"] {
                 cluster.accuse(key(Role::Agent, accuser), "n3", secs(5));

@@ -151,7 +151,7 @@ fn a_revert_is_counted_for_a_mark_applied_before_its_withdrawal() {
     cluster.run(secs(5));
     cluster.feed(Input::Paused(false));
     cluster.report_status("n3", ReadyStatus::True);
-    assert_eq!(cluster.judge.stats().taken_back, 1);
+    assert_eq!(cluster.judge.stats().reverts, 1);
 }
 
 /// Otherwise the second decision could no longer be withdrawn.
@@ -165,13 +165,13 @@ fn the_outcome_of_a_withdrawn_decision_does_not_end_the_next_one() {
         let writes = |cluster: &FakeCluster| {
             let mut decided = cluster.decisions.iter();
             decided.any(|(_, decision)| {
-                decision.verdict.reason().is_some() && decision.episode != first.episode
+                decision.verdict.reason().is_some() && decision.decision_id != first.decision_id
             })
         };
         cluster.run_until(secs(60), writes);
         cluster.feed(Input::Written {
             node: first.node.clone(),
-            episode: first.episode,
+            decision_id: first.decision_id,
             outcome: WriteOutcome::Superseded,
         });
         cluster.feed(Input::Api(ApiHealth::Failing));

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use swimlet_judge::{
-    ASKS_MAX, Finding, Input, MemberChange, Notice, Output, Profile, ReadyStatus, Rule,
-    TAKEN_BACK_EXCUSED_WITHIN, Verdict,
+    ASKS_MAX, Finding, Input, MemberChange, Notice, Output, Profile, REVERT_EXCUSED_WITHIN,
+    ReadyStatus, Rule, Verdict,
 };
 use swimlet_protocol::{Check, MemberKey, Role};
 
@@ -27,7 +27,7 @@ fn one_verifier_cannot_keep_a_dead_node_alive_for_ever() {
             assert_eq!(cluster.marked_nodes(), count + 1);
             cluster.run(secs(120));
         }
-        assert_eq!(cluster.judge.stats().claims_discredited, 0);
+        assert_eq!(cluster.judge.stats().reports_discredited, 0);
     }
 }
 
@@ -42,7 +42,7 @@ fn a_node_that_only_one_zone_reaches_discredits_no_accuser() {
     (isolated.side, isolated.heartbeats_stopped) = (1, true);
     cluster.run(secs(40));
     assert_eq!(cluster.decided_marks, []);
-    assert_eq!(cluster.judge.stats().claims_discredited, 0);
+    assert_eq!(cluster.judge.stats().reports_discredited, 0);
     let failed_at = cluster.now;
     cluster.kill("n8");
     cluster.run_until(secs(10), |cluster| !cluster.marks("n8").is_empty());
@@ -58,12 +58,12 @@ fn an_answer_clears_all_earlier_accusations() {
     host.lease_duration = secs(480);
     cluster.send_node("n3");
     cluster.run(secs(60));
-    cluster.claims = false;
+    cluster.sends_reports = false;
     cluster.aggregators.clear();
     cluster.update_hosts((0..12).filter(|index| *index != 9), |host| {
         host.frozen_verifier = true;
     });
-    let claim = |accuser: &str, finding, age| Input::Claim {
+    let report = |accuser: &str, finding, age| Input::FailureReport {
         accuser: key(Role::Agent, accuser),
         subject: key(Role::Agent, "n3"),
         finding,
@@ -71,8 +71,8 @@ fn an_answer_clears_all_earlier_accusations() {
         health: 0,
     };
     let silent = millis(20);
-    cluster.feed(claim("n9", Finding::Missed { silent }, millis(10)));
-    cluster.feed(claim("n0", Finding::Answered, millis(100)));
+    cluster.feed(report("n9", Finding::Missed { silent }, millis(10)));
+    cluster.feed(report("n0", Finding::Answered, millis(100)));
     cluster.host("n3").hold = false;
     cluster.send_node("n3");
     cluster.run(secs(60));
@@ -144,7 +144,7 @@ fn a_new_judge_does_not_mark_a_node_that_was_already_cut_off() {
 
 /// The accusers alone would not include the observer that still reaches the node.
 #[test]
-fn a_new_leader_asks_the_observers_of_an_open_case() {
+fn a_new_leader_asks_the_observers_of_an_open_suspicion() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     cluster.feed(Input::Leadership(false));
     cluster.host("n0").reaches_all = true;
@@ -187,14 +187,14 @@ fn a_revert_is_reported_only_if_no_peer_reaches_the_node_for_a_minute() {
         (host.power, host.side) = (true, 1);
         let back = cluster.now;
         cluster.run(unreachable_for);
-        assert_eq!(cluster.judge.stats().taken_back, 1);
+        assert_eq!(cluster.judge.stats().reverts, 1);
 
         assert_eq!(cluster.decided_marks.len(), 2, "it is not marked again");
         cluster.host("n3").side = 0;
         cluster.run(secs(300));
         let after = notice_time(&cluster).map(|at| at.since(back));
         assert_eq!(after.is_some(), expects_notice, "{after:?}");
-        assert!(after.is_none_or(|after| after > TAKEN_BACK_EXCUSED_WITHIN));
+        assert!(after.is_none_or(|after| after > REVERT_EXCUSED_WITHIN));
     }
 }
 
@@ -309,7 +309,7 @@ fn dropped_verification_requests_are_spread_over_all_verifiers() {
 }
 
 fn missed(accuser: MemberKey, subject: MemberKey) -> Input {
-    Input::Claim {
+    Input::FailureReport {
         accuser,
         subject,
         finding: Finding::Missed {

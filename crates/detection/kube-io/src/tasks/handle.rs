@@ -354,7 +354,7 @@ impl KubeClientHandle {
         queued.map_err(|decision| {
             Box::new(Input::Written {
                 node: decision.node,
-                episode: decision.episode,
+                decision_id: decision.decision_id,
                 outcome: WriteOutcome::Failed,
             })
         })
@@ -370,10 +370,10 @@ impl KubeClientHandle {
         });
     }
 
-    /// Passes the nodes with an open case to the pod controller. It writes the pods of a Node that is not Unknown
+    /// Passes the suspected nodes to the pod controller. It writes the pods of a Node that is not Unknown
     /// only within 3 s of the latest call.
-    pub fn set_open_cases(&self, nodes: BTreeSet<NodeName>) {
-        (self.pods).update(|controller, now| controller.set_open_cases(now, nodes));
+    pub fn set_suspects(&self, nodes: BTreeSet<NodeName>) {
+        (self.pods).update(|controller, now| controller.set_suspects(now, nodes));
     }
 
     /// Returns the namespace and name of each replica that the first step has found marked on the node.

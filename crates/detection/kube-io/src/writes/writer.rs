@@ -130,7 +130,7 @@ impl Writer {
     async fn report(&self, decision: &Decision, outcome: WriteOutcome) {
         let written = Input::Written {
             node: decision.node.clone(),
-            episode: decision.episode,
+            decision_id: decision.decision_id,
             outcome,
         };
         // The channel closes only at shutdown.

@@ -3,7 +3,7 @@
 use kube::api::{Api, DynamicObject, ListParams};
 use kube::core::{ApiResource, GroupVersionKind};
 use serde_json::Value;
-use swimlet_judge::{Brake, Notice};
+use swimlet_judge::{Breaker, Notice};
 use swimlet_kube_io::Mode;
 
 use crate::server::Server;
@@ -22,7 +22,7 @@ pub(crate) async fn notices_become_deduplicated_events(server: Server) {
     let gone = "nobody".parse().unwrap();
     for notice in [
         Notice::BrakeOn {
-            brake: Brake::Share,
+            breaker: Breaker::PoolLimit,
         },
         Notice::AgentMissing { node: node.clone() },
         Notice::AgentMissing { node: gone },
@@ -38,7 +38,7 @@ pub(crate) async fn notices_become_deduplicated_events(server: Server) {
         },
         Notice::MeshCutOff { node },
         Notice::BrakeOff {
-            brake: Brake::Share,
+            breaker: Breaker::PoolLimit,
         },
     ] {
         kube.handle.notice(&notice);

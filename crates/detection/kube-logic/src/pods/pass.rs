@@ -177,7 +177,7 @@ impl PodController {
             && let Some(pod) = self.passes[index].queue.front()
             && self.patches.awaited_by(self.passes[index].id) < PODS_AT_ONCE
         {
-            // The open cases may have changed since the plan.
+            // The open suspicions may have changed since the plan.
             let change = match (self.decide(&name, pod), self.patches.room_for(&pod.name)) {
                 (_, Room::Soon) => return,
                 (Should::Mark(reason), Room::Now) => Change::Mark(reason),
@@ -261,7 +261,7 @@ impl PodController {
             node: &name.name,
             order: node.order,
             basis: &node.basis,
-            open_cases: &self.open_cases,
+            suspects: &self.suspects,
         };
         decide(situation, &pod.facts)
     }

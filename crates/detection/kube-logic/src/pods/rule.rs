@@ -20,7 +20,7 @@ pub struct Situation<'a> {
     /// What the order rests on.
     pub basis: &'a OrderBasis,
     /// The nodes whose endpoints no Service can count on.
-    pub open_cases: &'a BTreeSet<NodeName>,
+    pub suspects: &'a BTreeSet<NodeName>,
 }
 
 /// What the cluster says about one pod.
@@ -310,7 +310,7 @@ impl Group {
 
     fn has_sound_host(&self, situation: Situation<'_>) -> bool {
         let is_sound = |(host, is_ready): &(NodeName, bool)| {
-            *is_ready && host != situation.node && !situation.open_cases.contains(host)
+            *is_ready && host != situation.node && !situation.suspects.contains(host)
         };
         // The names of a lost zone may sort first or last.
         let mut from_both_ends = self.hosts.iter().zip(self.hosts.iter().rev());

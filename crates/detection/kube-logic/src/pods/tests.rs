@@ -22,7 +22,7 @@ struct Cluster {
     judge_runs: bool,
     /// The pods of each node. Each is an endpoint of one Service, which has another on the host `other`.
     pods: BTreeMap<NodeRef, BTreeMap<PodName, Readiness>>,
-    open_cases: BTreeSet<NodeName>,
+    suspects: BTreeSet<NodeName>,
     live: LiveNode,
     version: u64,
     /// What happens to the patches in a namespace: how long they take, and how they fail.
@@ -79,7 +79,7 @@ impl Cluster {
             may_write: true,
             judge_runs: true,
             pods: (0..nodes).map(|index| (node(index), pods(index))).collect(),
-            open_cases: BTreeSet::new(),
+            suspects: BTreeSet::new(),
             live: LiveNode {
                 seen: fresh(),
                 mode: Mode::Enforce,
@@ -121,7 +121,7 @@ impl Cluster {
 
     fn settle(&mut self) {
         if self.judge_runs {
-            (self.controller).set_open_cases(self.now, self.open_cases.clone());
+            (self.controller).set_suspects(self.now, self.suspects.clone());
         }
         loop {
             let may_write = self.may_write;
@@ -300,12 +300,12 @@ fn the_steps_follow_the_orders_and_nothing_is_called_without_one() {
 #[test]
 fn a_waiting_pod_leaves_within_a_second_of_becoming_a_replica() {
     let mut cluster = Cluster::with_a_pod();
-    cluster.open_cases.insert("other".parse().unwrap());
+    cluster.suspects.insert("other".parse().unwrap());
     assert_eq!(
         cluster.order(PodOrder::MarkReplicas).run(secs(5)).ready(),
         1
     );
-    cluster.open_cases.clear();
+    cluster.suspects.clear();
     assert_eq!(cluster.run(secs(1)).ready(), 0);
 }
 
@@ -314,7 +314,7 @@ fn a_case_that_opens_during_a_pass_stops_the_patches_that_rely_on_its_host() {
     let mut cluster = Cluster::with_a_pod();
     cluster.check_takes = secs(1);
     cluster.order(PodOrder::MarkReplicas).run(STEP);
-    cluster.open_cases.insert("other".parse().unwrap());
+    cluster.suspects.insert("other".parse().unwrap());
     assert_eq!(cluster.run(secs(5)).ready(), 1);
 }
 

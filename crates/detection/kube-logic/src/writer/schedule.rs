@@ -104,7 +104,7 @@ impl Begun {
     #[must_use]
     pub fn is_void(&self, now: Moment) -> bool {
         let was_frozen = self.last_poll.age(now) > self.deadlines.poll_gap;
-        let is_old = self.decision.is_overdue || self.decision.evidence.stood >= IN_TREE_GRACE;
+        let is_old = self.decision.is_overdue || self.decision.evidence.duration >= IN_TREE_GRACE;
         let limit = if is_old && !was_frozen {
             2 * self.deadlines.read_call
         } else {

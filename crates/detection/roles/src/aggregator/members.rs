@@ -97,7 +97,7 @@ impl Aggregator {
     /// Resynchronizes from a snapshot of all members, after events were lost.
     ///
     /// The lost events may include signs of life. The judge therefore treats the loss like a pause
-    /// of this process: open cases restart, so the gap does not count as silence.
+    /// of this process: open suspicions restart, so the gap does not count as silence.
     fn rebuild(&mut self, now: Moment, members: &[(Arc<MemberRecord>, MemberKey, MemberState)]) {
         self.stats.rebuilt += 1;
         let missed = Duration::ZERO;

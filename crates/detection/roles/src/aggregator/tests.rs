@@ -92,14 +92,14 @@ fn advance(aggregator: &mut Aggregator, from: Moment, time: Duration) -> Vec<Out
 fn decision(subject: &NodeSeen, verdict: Verdict) -> Box<Decision> {
     Box::new(Decision {
         node: subject.node.clone(),
-        episode: 4,
+        decision_id: 4,
         verdict,
         node_mark_in: None,
         policy: None,
         is_overdue: false,
         evidence: Evidence {
             began: START,
-            stood: Duration::from_secs(4),
+            duration: Duration::from_secs(4),
             ready: None,
             agent: Agent::Silent,
             port: Port::Silent,
@@ -148,10 +148,10 @@ fn view_recipients(outputs: &[Output]) -> Vec<MemberKey> {
 #[test]
 fn a_failure_is_gossiped_only_after_the_node_is_marked() {
     let subject = node(2, 2);
-    let written = |episode, outcome| {
+    let written = |decision_id, outcome| {
         Input::Client(JudgeInput::Written {
             node: subject.node.clone(),
-            episode,
+            decision_id,
             outcome,
         })
     };
@@ -167,7 +167,7 @@ fn a_failure_is_gossiped_only_after_the_node_is_marked() {
     for outcome in [WriteOutcome::Written, WriteOutcome::WouldWrite] {
         let mut aggregator = decided();
         let other = step(&mut aggregator, START, written(3, outcome));
-        assert_eq!(verdicts(&other), [], "the outcome is for another episode");
+        assert_eq!(verdicts(&other), [], "the outcome is for another decision");
         let outputs = step(&mut aggregator, START, written(4, outcome));
         assert_eq!(verdicts(&outputs), [(subject.key, true)], "{outcome:?}");
         let again = step(&mut aggregator, START, written(4, outcome));
@@ -190,7 +190,7 @@ fn a_failure_is_gossiped_only_after_the_node_is_marked() {
 }
 
 /// Guards a live host's links: the outcome of a withdrawn decision, or of another verdict in the
-/// same episode, must not declare the member down.
+/// same decision ID, must not declare the member down.
 #[test]
 fn a_superseded_decision_is_not_gossiped() {
     let subject = node(2, 2);
@@ -201,7 +201,7 @@ fn a_superseded_decision_is_not_gossiped() {
         aggregator.decide(decision(&subject, verdict));
         let written = Input::Client(JudgeInput::Written {
             node: subject.node.clone(),
-            episode: 4,
+            decision_id: 4,
             outcome: WriteOutcome::Written,
         });
         let outputs = step(&mut aggregator, START, written);
@@ -458,7 +458,7 @@ fn a_member_snapshot_rebuilds_the_state_after_lost_events() {
     step(&mut aggregator, START, joined(Role::Aggregator, 5));
     let lost = Input::Member(Event::Members(snapshot));
     step(&mut aggregator, START, lost);
-    // Open cases restart, because the lost events may include signs of life.
+    // Open suspicions restart, because the lost events may include signs of life.
     assert_eq!(aggregator.judge().stats().suspensions, 1);
     assert_eq!(aggregator.stats().rebuilt, 1);
     let mut present: Vec<_> = aggregator.aggregators().collect();

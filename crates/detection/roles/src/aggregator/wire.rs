@@ -6,7 +6,7 @@ use swimlet_judge::{AnswerSeen, Finding, Input};
 use swimlet_protocol::{Answer, Claim, MemberKey, Proof, SelfReport, Verified};
 
 pub(super) fn claim(claim: &Claim) -> Input {
-    Input::Claim {
+    Input::FailureReport {
         accuser: claim.accuser,
         subject: claim.subject,
         finding: match claim.finding {

@@ -40,7 +40,7 @@ pub(crate) fn explained(reason: &str, verdict: Verdict) -> Explanation {
     judge.handle(at(1), Input::Node(seen));
     let mut explanation = judge.explain(&node.name).unwrap();
     let found = explanation.found.as_mut().unwrap();
-    (found.verdict, found.ripe) = (verdict, true);
+    (found.verdict, found.is_due) = (verdict, true);
     explanation.may_write = true;
     explanation.is_confirmed_unreachable = verdict == Verdict::Unreachable;
     explanation
@@ -73,13 +73,13 @@ fn any_mark_needs_current_evidence_of_an_unreachable_host() {
 
 #[test]
 fn a_mark_of_replicas_counts_after_4_s_of_complete_evidence_of_an_unreachable_host() {
-    let counts = |verdict, ripe, silent_ms, pod_order| {
+    let counts = |verdict, is_due, silent_ms, pod_order| {
         let mut explanation = marked("KubeletReady", verdict);
         explanation.seen.ready.as_mut().unwrap().status = ReadyStatus::True;
         explanation.standing.node_mark_in = Some(Duration::from_secs(30));
         explanation.pod_order = pod_order;
         let found = explanation.found.as_mut().unwrap();
-        (found.ripe, found.evidence.stood) = (ripe, Duration::from_millis(silent_ms));
+        (found.is_due, found.evidence.duration) = (is_due, Duration::from_millis(silent_ms));
         let suspect = Suspect::new(explanation, false);
         suspect.is_pods_only && suspect.is_unreachable
     };

@@ -44,7 +44,7 @@ pub(super) struct Failure<'a> {
     pub(super) control_plane: Option<&'static str>,
     crash: Crash<'a>,
     /// The names of the nodes.
-    open_cases: BTreeSet<NodeName>,
+    suspects: BTreeSet<NodeName>,
 }
 
 /// How a failure unfolds with one detector.
@@ -101,7 +101,7 @@ impl<'a> Failure<'a> {
         };
         let name = |id: &NodeId| snapshot.nodes[*id].metadata.name.parse().ok();
         Self {
-            open_cases: nodes.iter().filter_map(name).collect(),
+            suspects: nodes.iter().filter_map(name).collect(),
             snapshot,
             settings,
             nodes,
@@ -135,7 +135,7 @@ impl<'a> Failure<'a> {
                 was_draining: node.is_draining(),
                 ..OrderBasis::default()
             },
-            open_cases: &self.open_cases,
+            suspects: &self.suspects,
         };
         let context = PodContext {
             services: (replica.services.iter().filter_map(|it| it.endpoints())).collect(),

@@ -12,7 +12,7 @@ fn lacks_proof() -> Scene {
     scene
 }
 
-/// The new case makes the leader read the Lease again.
+/// The new suspicion makes the leader read the Lease again.
 fn answer_tls(scene: &mut Scene) {
     scene.node.verify(96, &[TLS]);
     scene.node.turn_lease_off();

@@ -68,7 +68,7 @@ fn a_missed_control_plane_node_suggests_stalled_watches_until_it_shows_life() {
             |node| node.verify(60, &[TLS]),
             |node| node.echo(60),
             |node| {
-                node.case = None;
+                node.suspicion = None;
                 node.miss(50);
             },
         ],
@@ -110,7 +110,7 @@ fn a_sample_speaks_only_for_an_unasked_node_whose_whole_group_is_silent() {
             |suspects| suspects[0].requests = Default::default(),
             |suspects| suspects[1].echo(95),
             |suspects| {
-                suspects[2].case = None;
+                suspects[2].suspicion = None;
                 suspects[2].miss(92);
             },
             |suspects| {
@@ -163,7 +163,7 @@ fn sampled(suspects: &[Node]) -> (EchoHealth, Nodes) {
 }
 
 #[test]
-fn a_sample_has_only_requests_that_followed_the_case_and_had_to_be_echoed() {
+fn a_sample_has_only_requests_that_followed_the_suspicion_and_had_to_be_echoed() {
     each_prevents(
         &smallest_sample(),
         |suspects| {

@@ -12,10 +12,10 @@ fn renewed(fingerprint: u64) -> LeaseRead {
     }
 }
 
-/// A read that was in flight when the case opened shows an older Lease. A dead node's last renewal
-/// must not look like a heartbeat during the case.
+/// A read that was in flight when the suspicion opened shows an older Lease. A dead node's last renewal
+/// must not look like a heartbeat during the suspicion.
 #[test]
-fn a_lease_read_from_before_the_case_is_ignored() {
+fn a_lease_read_from_before_the_suspicion_is_ignored() {
     let mut track = HeartbeatTrack::new(at(0));
     track.start_read(at(1_000));
     track.reset_baseline();
@@ -27,7 +27,7 @@ fn a_lease_read_from_before_the_case_is_ignored() {
     track.start_read(at(2_000));
     track.complete_read(at(2_010), renewed(2));
     assert_eq!(track.state_since(at(900)), Heartbeats::Silent);
-    // A change between two reads within the case is a heartbeat.
+    // A change between two reads within the suspicion is a heartbeat.
     track.start_read(at(3_000));
     track.complete_read(at(3_010), renewed(3));
     assert_eq!(track.state_since(at(900)), Heartbeats::Moving);
@@ -96,7 +96,7 @@ fn watched(lease: LeaseRead) -> HeartbeatTrack {
 }
 
 #[test]
-fn a_silence_continues_into_the_next_case_only_if_the_lease_is_unchanged() {
+fn a_silence_continues_into_the_next_suspicion_only_if_the_lease_is_unchanged() {
     for (fingerprint, silent) in [(1, 30), (2, 0)] {
         let mut track = watched(renewed(1));
         track.reset_baseline();

@@ -13,7 +13,7 @@ fn notice(number: u64) -> Notice {
 
 #[test]
 fn only_the_latest_reverts_are_kept() {
-    let (mut reverts, last) = (Reverts::default(), TAKEN_BACK_KEPT as u64);
+    let (mut reverts, last) = (Reverts::default(), REVERTS_KEPT as u64);
     (0..=last).for_each(|number| reverts.record(at(0), name(number)));
     let latest: Vec<_> = (1..=last).map(notice).collect();
     assert_eq!(reverts.take_notices(at(200)), latest);

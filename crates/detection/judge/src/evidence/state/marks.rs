@@ -11,20 +11,20 @@ use crate::interface::input::WriteOutcome;
 use crate::interface::pods::PodReport;
 use crate::interface::verdict::Verdict;
 
-/// The number of past episodes at which flap damping reaches its maximum.
-const EPISODES_KEPT: usize = (DAMPING_FROM + DAMPING_POWER_MAX) as usize;
+/// The number of past incidents at which flap damping reaches its maximum.
+const INCIDENTS_KEPT: usize = (DAMPING_FROM + DAMPING_POWER_MAX) as usize;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Marks {
     write: Option<Write>,
     pods: Option<PodMark>,
-    episodes: Vec<Moment>,
+    incidents: Vec<Moment>,
 }
 
 /// A decision to mark the node, and the progress of its write.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Write {
-    pub(crate) episode: u64,
+    pub(crate) decision_id: u64,
     pub(crate) verdict: Verdict,
     /// Whether its rule is that for a hung host, which leads to no second step.
     pub(crate) is_for_hang: bool,
@@ -96,7 +96,7 @@ impl Marks {
         let mut verdicts = Verdict::WRITTEN.into_iter();
         let verdict = verdicts.find(|verdict| verdict.reason() == Some(reason));
         let inherited = Write {
-            episode: 0,
+            decision_id: 0,
             verdict: verdict.unwrap_or(Verdict::Unreachable),
             is_for_hang: false,
             began: now,
@@ -122,7 +122,10 @@ impl Marks {
         id: u64,
         outcome: WriteOutcome,
     ) -> Option<WriteState> {
-        let write = self.write.as_mut().filter(|write| write.episode == id)?;
+        let write = self
+            .write
+            .as_mut()
+            .filter(|write| write.decision_id == id)?;
         let is_enforced = matches!(outcome, WriteOutcome::Written | WriteOutcome::PodsOnly);
         let is_current = match write.state {
             Pending => true,
@@ -259,11 +262,11 @@ impl Marks {
         self.pods = None;
     }
 
-    pub(crate) fn record_episode(&mut self, now: Moment) {
-        if self.episodes.len() >= EPISODES_KEPT {
-            self.episodes.remove(0);
+    pub(crate) fn record_incident(&mut self, now: Moment) {
+        if self.incidents.len() >= INCIDENTS_KEPT {
+            self.incidents.remove(0);
         }
-        self.episodes.push(now);
+        self.incidents.push(now);
     }
 
     /// The latest decision, in any state.
@@ -307,16 +310,16 @@ impl Marks {
         self.pods.is_some() || self.write.is_some_and(|write| write.state != Shown)
     }
 
-    /// When the node was marked in past episodes, oldest first; at most [`EPISODES_KEPT`].
-    pub(crate) fn episodes(&self) -> &[Moment] {
-        &self.episodes
+    /// When the node was marked in past incidents, oldest first; at most [`INCIDENTS_KEPT`].
+    pub(crate) fn incidents(&self) -> &[Moment] {
+        &self.incidents
     }
 
-    /// The factor of flap damping: 2 for a third episode within its window, then 4 and 8.
+    /// The factor of flap damping: 2 for a third incident within its window, then 4 and 8.
     pub(crate) fn damping(&self, now: Moment) -> u32 {
         let is_recent = |at: &&Moment| now.since(**at) <= DAMPING_WINDOW;
-        let this_episode = self.episodes.iter().filter(is_recent).count() + 1;
-        let doublings = (this_episode + 1).saturating_sub(DAMPING_FROM as usize);
+        let this_incident = self.incidents.iter().filter(is_recent).count() + 1;
+        let doublings = (this_incident + 1).saturating_sub(DAMPING_FROM as usize);
         1 << doublings.min(DAMPING_POWER_MAX as usize)
     }
 }

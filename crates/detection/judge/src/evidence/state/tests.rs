@@ -5,8 +5,8 @@ fn after(history: fn(&mut Node)) -> Node {
     with(&node(0), history)
 }
 
-fn case(node: &Node) -> &Suspicion {
-    node.case.as_ref().unwrap()
+fn suspicion(node: &Node) -> &Suspicion {
+    node.suspicion.as_ref().unwrap()
 }
 
 fn announce_shutdown(node: &mut Node) {
@@ -49,13 +49,13 @@ fn a_kubelet_can_contradict_its_shutdown() {
 }
 
 #[test]
-fn only_an_answer_after_the_missed_probe_closes_the_case() {
+fn only_an_answer_after_the_missed_probe_closes_the_suspicion() {
     let mut node = after(|node| node.miss(10));
     node.objections.record_revert(at(10), true);
     assert_eq!(node.hear(at(9)), []);
     assert_eq!(node.objections.cut_off(), Some(CutOff::Revert));
     assert_eq!(node.hear(at(11)), [MemberKey(1)]);
-    assert!(node.case.is_none() && node.objections.cut_off().is_none());
+    assert!(node.suspicion.is_none() && node.objections.cut_off().is_none());
 }
 
 #[test]
@@ -63,9 +63,9 @@ fn only_news_of_a_later_packet_voids_evicted_rounds() {
     let mut node = after(|node| (10..18).for_each(|time| node.verify(time, &[SILENCE])));
     node.contact.record_packet(at(9));
     node.record_reached(at(9));
-    assert_eq!(case(&node).full_before(), 2);
+    assert_eq!(suspicion(&node).full_before(), 2);
     node.record_reached(at(12));
-    assert_eq!(case(&node).full_before(), 0);
+    assert_eq!(suspicion(&node).full_before(), 0);
     assert_eq!(node.contact.heard_at(), Some(at(12)));
 }
 
@@ -88,7 +88,7 @@ fn only_new_trouble_discards_an_old_lease_read() {
     let mut node = after(|node| node.read_lease(10, 1));
     node.record_missing_proof(at(35), Some(at(35)));
     assert_eq!(node.heartbeats.fingerprint(), Some(1));
-    node.open_case(at(36));
+    node.open_suspicion(at(36));
     assert_eq!(node.heartbeats.fingerprint(), None);
 }
 

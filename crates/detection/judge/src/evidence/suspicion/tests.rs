@@ -3,16 +3,19 @@ use crate::tests::{HANG, NO_PATH, ONLY_AGENT, ONLY_PORT, REFUSAL, SILENCE, TLS, 
 
 /// A node can be cut off until all its peers are replaced. The new peers' reports must count.
 #[test]
-fn a_full_case_evicts_the_least_recently_active_accuser() {
+fn a_full_suspicion_evicts_the_least_recently_active_accuser() {
     let now = Moment::from_micros(1_000_000);
-    let mut case = Suspicion::new(now);
+    let mut suspicion = Suspicion::new(now);
     let accuser = |number: usize| MemberKey(number as u64);
     for number in 0..ACCUSERS_MAX {
-        assert!(case.claim(accuser(number), now));
+        assert!(suspicion.record_report(accuser(number), now));
     }
-    assert!(case.claim(accuser(0), now), "a known accuser needs no room");
-    assert!(!case.claim(accuser(ACCUSERS_MAX), now));
-    let kept: Vec<_> = case.accusers().map(|(key, _)| key).collect();
+    assert!(
+        suspicion.record_report(accuser(0), now),
+        "a known accuser needs no room"
+    );
+    assert!(!suspicion.record_report(accuser(ACCUSERS_MAX), now));
+    let kept: Vec<_> = suspicion.accusers().map(|(key, _)| key).collect();
     let expected: Vec<_> = (0..=ACCUSERS_MAX)
         .filter(|n| *n != 1)
         .map(accuser)
@@ -23,21 +26,21 @@ fn a_full_case_evicts_the_least_recently_active_accuser() {
 /// The first round asked one of two observers, and the mesh replaced both before the second.
 #[test]
 fn a_previous_observer_that_was_never_asked_goes_first() {
-    let mut case = Suspicion::new(Moment::from_micros(1_000_000));
+    let mut suspicion = Suspicion::new(Moment::from_micros(1_000_000));
     let previous = [MemberKey(1), MemberKey(2)];
-    case.note_asked(&previous[1..], 7);
-    case.note_observers(&previous);
-    assert_eq!(case.asked().collect::<Vec<_>>(), previous);
-    assert!(case.asked_last(previous[0]) < case.asked_last(previous[1]));
+    suspicion.note_asked(&previous[1..], 7);
+    suspicion.note_observers(&previous);
+    assert_eq!(suspicion.asked().collect::<Vec<_>>(), previous);
+    assert!(suspicion.asked_last(previous[0]) < suspicion.asked_last(previous[1]));
 }
 
 #[test]
-fn a_long_case_remembers_a_bounded_number_of_verifiers() {
-    let mut case = Suspicion::new(at(0));
+fn a_long_suspicion_remembers_a_bounded_number_of_verifiers() {
+    let mut suspicion = Suspicion::new(at(0));
     for turn in 0..=ASKED_KEPT {
-        case.note_asked(&[MemberKey(turn as u64)], turn);
+        suspicion.note_asked(&[MemberKey(turn as u64)], turn);
     }
-    assert!(case.asked().count() <= ASKED_KEPT);
+    assert!(suspicion.asked().count() <= ASKED_KEPT);
 }
 
 #[test]

@@ -51,13 +51,13 @@ fn a_shared_address_belongs_to_a_node_only_if_the_other_is_unknown_and_was_heard
 #[test]
 fn a_tls_answer_is_void_once_a_new_node_lists_its_address() {
     let mut world = shared_address();
-    let case = member(&mut world, 0).open_case(at(5));
-    case.record_packet(at(9), at(9), crate::interface::table::Port::AnswersTls);
+    let suspicion = member(&mut world, 0).open_suspicion(at(5));
+    suspicion.record_packet(at(9), at(9), crate::interface::table::Port::AnswersTls);
     let mut new = member(&mut world, 0).seen.clone();
     let answered = |new: &NodeSeen| {
         let mut world = world.clone();
         world.discard_tls_answers(new);
-        member(&mut world, 0).open_case(at(10)).host_answered()
+        member(&mut world, 0).open_suspicion(at(10)).host_answered()
     };
     assert!(!answered(&new));
     new.addresses.clear();

@@ -75,11 +75,11 @@ fn a_watch_that_may_be_stalled_gets_a_longer_wait() {
     assert_eq!(waits(|_| ()), [Wait::Full; 2]);
     assert_eq!(
         waits(|node| node.miss(90)),
-        [Wait::ApiLoss, Wait::DeafWatch]
+        [Wait::ApiLoss, Wait::StalledWatch]
     );
     assert_eq!(
         waits(|node| node.confirm(90)),
-        [Wait::ApiLoss, Wait::DeafWatch]
+        [Wait::ApiLoss, Wait::StalledWatch]
     );
     each_prevents(
         &Scene::new(|node| node.ask(80)),
@@ -92,14 +92,14 @@ fn a_watch_that_may_be_stalled_gets_a_longer_wait() {
 }
 
 #[test]
-fn only_an_echo_during_both_the_case_and_the_silence_earns_the_cut_off_wait() {
+fn only_an_echo_during_both_the_suspicion_and_the_silence_earns_the_cut_off_wait() {
     for (opened, silent, expected) in [
         (80, 80, Wait::CutOff),
         (86, 80, Wait::Witness),
         (80, 86, Wait::Witness),
     ] {
         let mut scene = Scene::new(|node| node.echo(85));
-        scene.node.open_case(at(opened));
+        scene.node.open_suspicion(at(opened));
         scene.node.verify(silent, &[SILENCE; 3]);
         let has_echoed = scene.view().unanswered(&scene.node).has_echoed_since_lost;
         assert_eq!(has_echoed, expected == Wait::CutOff);
@@ -132,7 +132,7 @@ fn a_kubelet_whose_watch_may_be_stalled_gets_the_time_to_renew_its_lease() {
 #[test]
 fn only_a_kubelet_that_outlived_an_api_server_may_have_a_stalled_watch() {
     let mut scene = Scene::new(|node| node.ask(96));
-    scene.node.open_case(at(95));
+    scene.node.open_suspicion(at(95));
     scene.node.read_lease(96, 0);
     let may_be_stalled = |scene: &Scene| kubelet(scene).unanswered.signs.watch_may_be_stalled;
     assert!(!may_be_stalled(&scene));

@@ -33,7 +33,7 @@ fn no_node_is_silent_without_a_verifiers_answer() {
         Reachability::Unverifiable
     );
     let mut scene = Scene::new(|node| node.contact.leave(at(91)));
-    scene.node.open_case(at(91));
+    scene.node.open_suspicion(at(91));
     assert_eq!(scene.facts().peers.reachability, Reachability::AgentLeft);
 }
 
@@ -55,7 +55,7 @@ fn a_packet_voids_the_earlier_rounds() {
         &[|scene| scene.node.contact.record_packet(at(97))],
     );
     let has_full_round = |scene: &Scene| {
-        let mut rounds = scene.node.case.iter().flat_map(Suspicion::rounds);
+        let mut rounds = scene.node.suspicion.iter().flat_map(Suspicion::rounds);
         rounds.any(|round| scene.view().is_full(&scene.node, round))
     };
     each_prevents(
@@ -77,7 +77,10 @@ fn evicted_rounds_do_not_outlive_their_witnesses() {
 fn observers_replace_no_round_even_in_a_mass_failure() {
     let mut scene = Scene::new(|node| node.verify(96, &[SILENCE; 3]));
     for observer in (1..=3).map(MemberKey) {
-        scene.node.open_case(at(96)).claim(observer, at(95));
+        scene
+            .node
+            .open_suspicion(at(96))
+            .record_report(observer, at(95));
     }
     scene.census.open = 1_000;
     each_causes(
@@ -90,15 +93,15 @@ fn observers_replace_no_round_even_in_a_mass_failure() {
 #[test]
 fn rounds_expire_when_the_next_one_is_long_overdue() {
     let mut scene = verified(&[SILENCE; 3]);
-    let due = scene.node.open_case(at(96)).next_round_at();
+    let due = scene.node.open_suspicion(at(96)).next_round_at();
     scene
         .node
-        .open_case(at(96))
+        .open_suspicion(at(96))
         .expire_rounds(due + ANSWER_WITHIN);
     assert!(scene.facts().peers.is_witnessed);
     scene
         .node
-        .open_case(at(96))
+        .open_suspicion(at(96))
         .expire_rounds(due + ANSWER_WITHIN + ROUND_SLACK);
     assert!(!scene.facts().peers.is_witnessed);
 }

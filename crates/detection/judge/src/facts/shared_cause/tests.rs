@@ -70,7 +70,7 @@ fn a_kubelet_whose_only_proof_is_an_open_port_is_not_counted_unless_leases_suffi
         |scene| count(scene, None).kubelets == 1,
         &[
             |scene| scene.api.set_leases_suffice(true),
-            |scene| scene.node.case = None,
+            |scene| scene.node.suspicion = None,
         ],
     );
 }

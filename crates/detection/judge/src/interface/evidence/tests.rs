@@ -7,7 +7,7 @@ use crate::tests::{at, secs, with};
 fn unchecked() -> Evidence {
     Evidence {
         began: at(40),
-        stood: secs(60),
+        duration: secs(60),
         ready: None,
         agent: Agent::Silent,
         port: Port::NeverReachable,

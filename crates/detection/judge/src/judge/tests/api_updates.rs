@@ -13,8 +13,8 @@ fn show_unknown(scene: &mut Scene, ours: bool, heartbeat: Option<i64>) {
 }
 
 fn has_rounds(scene: &Scene) -> bool {
-    let case = scene.node().case.as_ref().unwrap();
-    case.rounds().next().is_some()
+    let suspicion = scene.node().suspicion.as_ref().unwrap();
+    suspicion.rounds().next().is_some()
 }
 
 #[test]
@@ -43,7 +43,7 @@ fn an_agent_pod_waits_for_its_node_and_outlasts_its_deletion() {
 #[test]
 fn an_echo_from_a_suspect_shows_a_partition_to_a_minority() {
     let mut scene = crash();
-    scene.node_mut().case = None;
+    scene.node_mut().suspicion = None;
     scene.judge.census.seen = SeenShare { alive: 1, of: 5 };
     each_causes(
         &scene,
@@ -60,7 +60,7 @@ fn an_echo_from_a_suspect_shows_a_partition_to_a_minority() {
 }
 
 #[test]
-fn only_a_new_leader_restarts_the_cases_that_it_has_not_verified() {
+fn only_a_new_leader_restarts_the_suspicions_that_it_has_not_verified() {
     each_causes(
         &with(&crash(), Scene::step_down),
         |scene| has_rounds(&with(scene, |scene| scene.judge.on_leadership(true))),
@@ -69,7 +69,7 @@ fn only_a_new_leader_restarts_the_cases_that_it_has_not_verified() {
                 scene.judge.leadership.set_leader(at(99), true);
             },
             |scene| {
-                scene.node_mut().open_case(at(99)).flag_aggregator();
+                scene.node_mut().open_suspicion(at(99)).flag_aggregator();
             },
         ],
     );

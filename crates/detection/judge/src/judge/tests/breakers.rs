@@ -1,7 +1,7 @@
 //! When the circuit breakers trip and reset.
 
 use super::*;
-use crate::Brake;
+use crate::Breaker;
 
 fn notices(scene: &mut Scene, time: u64) -> Vec<Notice> {
     let judge = &mut scene.judge;
@@ -11,12 +11,12 @@ fn notices(scene: &mut Scene, time: u64) -> Vec<Notice> {
 #[test]
 fn a_minority_is_reported_once_and_an_empty_cluster_is_none() {
     let mut scene = crash();
-    let brake = Brake::Minority;
+    let breaker = Breaker::Quorum;
     for (alive, of, expected) in [
         (3, 5, None),
-        (2, 5, Some(Notice::BrakeOn { brake })),
+        (2, 5, Some(Notice::BrakeOn { breaker })),
         (2, 5, None),
-        (0, 0, Some(Notice::BrakeOff { brake })),
+        (0, 0, Some(Notice::BrakeOff { breaker })),
     ] {
         scene.judge.census.seen = SeenShare { alive, of };
         assert_eq!(notices(&mut scene, 100), expected.as_slice());

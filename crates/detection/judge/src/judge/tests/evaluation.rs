@@ -1,4 +1,4 @@
-//! What an evaluation, a dropped sign of life and a change of policy do to a node's case.
+//! What an evaluation, a dropped sign of life and a change of policy do to a node's suspicion.
 
 use super::*;
 use crate::evidence::suspicion::Round;
@@ -10,10 +10,13 @@ fn evaluate(scene: &mut Scene) {
 
 /// Adds a full round that was sent without a quorum.
 pub(super) fn verify_without_quorum(scene: &mut Scene) {
-    let case = scene.node_mut().open_case(at(100));
-    case.open_round(Round::new(101, at(100), 1, false), true, secs(1));
+    let suspicion = scene.node_mut().open_suspicion(at(100));
+    suspicion.open_round(Round::new(101, at(100), 1, false), true, secs(1));
     for verifier in (1..=3).map(MemberKey) {
-        case.findings(101, verifier).unwrap().add(check(&SILENCE));
+        suspicion
+            .findings(101, verifier)
+            .unwrap()
+            .add(check(&SILENCE));
     }
 }
 
@@ -47,7 +50,7 @@ fn a_write_whose_outcome_never_arrives_is_counted_and_verified_again() {
     scene.judge.now = at(130);
     evaluate(&mut scene);
     assert_eq!(scene.judge.stats().outcomes_lost, 1);
-    assert_eq!(scene.node_mut().open_case(at(130)).rounds().count(), 0);
+    assert_eq!(scene.node_mut().open_suspicion(at(130)).rounds().count(), 0);
 }
 
 #[test]
@@ -67,7 +70,7 @@ fn a_new_policy_restarts_verification_only_for_an_observed_decision_whose_mode_c
                     policy: Some(policy),
                 },
             );
-            scene.node_mut().open_case(at(100)).rounds().count() == 0
+            scene.node_mut().open_suspicion(at(100)).rounds().count() == 0
         },
         &[
             |scene| scene.node_mut().policy.as_mut().unwrap().mode = Mode::Enforce,

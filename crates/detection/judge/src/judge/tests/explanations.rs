@@ -24,7 +24,7 @@ fn an_unconfirmed_quorum_is_named_only_once_the_mark_is_due() {
 }
 
 #[test]
-fn a_summary_mentions_an_open_case_and_starts_with_a_pod_mark() {
+fn a_summary_mentions_an_open_suspicion_and_starts_with_a_pod_mark() {
     let mut scene = crash();
     let suspected = "Peers reported a failure, which is not confirmed.";
     assert_eq!(standing(&scene).summary, suspected);

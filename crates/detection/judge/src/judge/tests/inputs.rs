@@ -24,24 +24,24 @@ impl Scene {
         self.judge.on_node(with(&self.node().seen, change));
     }
 
-    /// Whether a report of a missed probe opens a case.
+    /// Whether a report of a missed probe opens a suspicion.
     fn believes(&self, accuser: u64, subject: u64, age: u64, health: u8) -> bool {
         let mut scene = self.clone();
         let missed = Finding::Missed { silent: secs(1) };
-        scene.judge.on_claim(
+        scene.judge.on_failure_report(
             MemberKey(accuser),
             MemberKey(subject),
             missed,
             secs(age),
             health,
         );
-        scene.peer(subject).case.is_some()
+        scene.peer(subject).suspicion.is_some()
     }
 }
 
 #[test]
 fn a_failure_report_needs_a_credible_accuser_and_an_agent_that_should_answer() {
-    let scene = with(&crash(), |scene| scene.node_mut().case = None);
+    let scene = with(&crash(), |scene| scene.node_mut().suspicion = None);
     assert!(!scene.believes(0, 0, 0, 0), "its own report");
     assert!(!scene.believes(7, 0, 0, 0), "an unknown accuser");
     assert!(!scene.believes(1, 0, 11, 0), "too old");
@@ -83,7 +83,7 @@ fn an_agent_cannot_vouch_for_itself_or_answer_as_it_leaves() {
     let mut scene = crash();
     scene
         .judge
-        .on_claim(MemberKey(0), MemberKey(0), Finding::Answered, secs(0), 0);
+        .on_failure_report(MemberKey(0), MemberKey(0), Finding::Answered, secs(0), 0);
     scene.agent(MemberKey(0), Left);
     scene.judge.on_heard(MemberKey(0), secs(0));
     assert_eq!(scene.node().contact.heard_at(), Some(at(0)));
@@ -133,7 +133,7 @@ fn a_revert_is_a_false_positive_only_for_a_host_that_no_peer_has_reached() {
         |scene| {
             let mut scene = scene.clone();
             scene.update_node(|seen| seen.ready.as_mut().unwrap().heartbeat = Some(1));
-            scene.judge.stats().taken_back == 1
+            scene.judge.stats().reverts == 1
         },
         &[
             |scene| scene.node_mut().set_status(ReadyStatus::Unknown),
@@ -166,7 +166,7 @@ fn an_outage_or_a_deleted_control_plane_node_is_a_lost_api_server() {
 fn a_control_plane_agent_that_vanishes_and_restarts_may_have_lost_its_api_server() {
     let mut scene = crash();
     scene.peer(1).control_plane = true;
-    scene.peer(1).open_case(at(95));
+    scene.peer(1).open_suspicion(at(95));
     each_prevents(
         &scene,
         |scene| {

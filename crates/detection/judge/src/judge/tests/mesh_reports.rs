@@ -1,4 +1,4 @@
-//! What the mesh's reports, answers and membership changes do to a case.
+//! What the mesh's reports, answers and membership changes do to a suspicion.
 
 use super::*;
 use crate::Finding;
@@ -16,27 +16,27 @@ fn sent_round(scene: &mut Scene) -> (u32, MemberKey) {
 #[test]
 fn a_missed_probe_adds_nothing_once_the_host_has_answered() {
     each_prevents(
-        &with(&crash(), |scene| scene.node_mut().case = None),
+        &with(&crash(), |scene| scene.node_mut().suspicion = None),
         |scene| {
             let mut judge = scene.judge.clone();
             let missed = Finding::Missed { silent: secs(1) };
-            judge.on_claim(MemberKey(1), MemberKey(0), missed, secs(0), 0);
+            judge.on_failure_report(MemberKey(1), MemberKey(0), missed, secs(0), 0);
             assert_eq!(judge.stats().accusers_overflow, 0);
-            let case = judge.world.nodes[scene.slot].case.as_ref();
-            case.unwrap().is_accused()
+            let suspicion = judge.world.nodes[scene.slot].suspicion.as_ref();
+            suspicion.unwrap().is_accused()
         },
         &[|scene| scene.node_mut().verify(99, &[REFUSAL])],
     );
 }
 
 #[test]
-fn a_case_keeps_the_previous_observers_as_verifiers() {
+fn a_suspicion_keeps_the_previous_observers_as_verifiers() {
     let mut scene = crash();
     for observer in [1, 2].map(MemberKey) {
         scene.judge.on_observers(MemberKey(0), vec![observer]);
     }
-    let case = scene.node().case.as_ref().unwrap();
-    assert_eq!(case.asked().collect::<Vec<_>>(), [MemberKey(1)]);
+    let suspicion = scene.node().suspicion.as_ref().unwrap();
+    assert_eq!(suspicion.asked().collect::<Vec<_>>(), [MemberKey(1)]);
 }
 
 #[test]

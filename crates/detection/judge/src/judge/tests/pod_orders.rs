@@ -64,7 +64,7 @@ fn an_answered_probe_restores_nothing_on_a_node_that_may_have_failed_again() {
         &[
             Scene::step_down,
             |scene| scene.node_mut().set_status(ReadyStatus::False),
-            |scene| _ = scene.node_mut().open_case(at(100)),
+            |scene| _ = scene.node_mut().open_suspicion(at(100)),
             |scene| scene.node_mut().contact.leave(at(100)),
             |scene| {
                 scene.mark_pods();
@@ -96,10 +96,10 @@ fn an_order_that_the_outbox_dropped_is_sent_again() {
 
 /// A replica is marked early only if its Services have another endpoint on a host that is not listed.
 #[test]
-fn the_open_cases_include_suspects_and_nodes_whose_kubelet_has_failed() {
+fn the_suspects_include_suspects_and_nodes_whose_kubelet_has_failed() {
     let mut scene = crash();
     scene.peer(1).pod_order = PodOrder::MarkReplicas;
-    scene.judge.report_open_cases();
+    scene.judge.report_suspects();
     let names = [scene.node().name().clone(), scene.peer(1).name().clone()];
-    assert_eq!(scene.outputs(), [Output::OpenCases(names.into())]);
+    assert_eq!(scene.outputs(), [Output::SuspectedNodes(names.into())]);
 }

@@ -9,8 +9,8 @@ fn tick(scene: &mut Scene) {
     scene.judge.tick();
 }
 
-/// The node has no case, and its agent was last heard at 0 s.
-fn without_case() -> Scene {
+/// The node has no suspicion, and its agent was last heard at 0 s.
+fn without_suspicion() -> Scene {
     with(&crash(), |scene| *scene.node_mut() = node(0))
 }
 
@@ -24,7 +24,7 @@ fn add_nodes(scene: &mut Scene, count: usize, history: fn(&mut Node)) {
 #[test]
 fn a_silence_is_not_confirmed_within_a_direct_check_of_a_tls_answer() {
     for (answered, confirmed_at) in [(88, Some(at(100))), (89, None)] {
-        let mut scene = without_case();
+        let mut scene = without_suspicion();
         scene.node_mut().verify(answered, &[TLS]);
         scene.node_mut().verify(99, &[SILENCE; 3]);
         tick(&mut scene);

@@ -8,7 +8,7 @@ use crate::tests::{TLS, check};
 
 fn start_round(scene: &mut Scene) {
     let now = scene.judge.now;
-    scene.node_mut().open_case(now).verify_by(now);
+    scene.node_mut().open_suspicion(now).verify_by(now);
     let judge = &mut scene.judge;
     let plan = judge.rounds.plan(&judge.view(), judge.delay);
     let nodes = &mut judge.world.nodes;
@@ -18,7 +18,11 @@ fn start_round(scene: &mut Scene) {
 /// The time between a round that starts now and the next one.
 fn interval(scene: &Scene) -> Duration {
     let (mut scene, now) = (with(scene, start_round), scene.judge.now);
-    scene.node_mut().open_case(now).next_round_at().since(now)
+    scene
+        .node_mut()
+        .open_suspicion(now)
+        .next_round_at()
+        .since(now)
 }
 
 fn answer_tls(scene: &mut Scene) {
@@ -39,7 +43,7 @@ fn a_direct_check_that_finds_silence_resumes_the_full_rate_with_a_new_lease_base
     assert_eq!(node.heartbeats.fingerprint(), Some(1));
     rounds.record(at(110), node, &request, check(&SILENCE));
     assert_eq!(
-        node.open_case(at(110)).next_round_at(),
+        node.open_suspicion(at(110)).next_round_at(),
         at(110) + ROUND_INTERVAL
     );
     assert_eq!(node.heartbeats.fingerprint(), None);
@@ -66,11 +70,11 @@ fn each_datagram_of_a_large_round_can_be_answered() {
 }
 
 #[test]
-fn a_case_that_has_its_witnesses_leaves_a_short_budget_to_those_that_have_not_begun() {
+fn a_suspicion_that_has_its_witnesses_leaves_a_short_budget_to_those_that_have_not_begun() {
     fn gets_round(scene: &Scene) -> bool {
         let mut scene = scene.clone();
         start_round(&mut scene);
-        scene.node_mut().open_case(at(100)).next_round_at() > at(100)
+        scene.node_mut().open_suspicion(at(100)).next_round_at() > at(100)
     }
     let mut scene = crash();
     assert!(gets_round(&scene));

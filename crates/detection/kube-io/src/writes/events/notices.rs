@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::ObjectReference;
-use swimlet_judge::{Brake, Notice, Rule};
+use swimlet_judge::{Breaker, Notice, Rule};
 use swimlet_protocol::NodeName;
 use tokio::sync::watch;
 
@@ -124,8 +124,8 @@ impl NoticeRecorder {
 
 fn event_of(notice: &Notice) -> (Subject<'_>, EventContent) {
     match notice {
-        Notice::BrakeOn { brake } => (Subject::Cluster, breaker_tripped(*brake)),
-        Notice::BrakeOff { brake } => (Subject::Cluster, breaker_reset(*brake)),
+        Notice::BrakeOn { breaker } => (Subject::Cluster, breaker_tripped(*breaker)),
+        Notice::BrakeOff { breaker } => (Subject::Cluster, breaker_reset(*breaker)),
         Notice::Pause { on } => (Subject::Cluster, pause(*on)),
         Notice::CoveredByNone { left } => {
             let text = format!(
@@ -234,30 +234,30 @@ fn node_deleted(node: &NodeName) -> EventContent {
     warning("NodeDeletedHostLives", "Tell", text).deduplicated_by(node.as_str(), 1)
 }
 
-fn breaker_tripped(brake: Brake) -> EventContent {
-    let text = match brake {
-        Brake::Minority => {
+fn breaker_tripped(breaker: Breaker) -> EventContent {
+    let text = match breaker {
+        Breaker::Quorum => {
             "Circuit breaker minority tripped. The leader sees half or fewer of the nodes that run \
              an agent, so it may itself be partitioned. It marks only nodes that run an agent and \
              whose heartbeats have also stopped."
         }
-        Brake::Share => {
+        Breaker::PoolLimit => {
             "A pool has reached the maxMarked of its NodeLivenessPolicy (circuit breaker share). \
              Beyond that limit, swimlet marks only nodes whose kubelet has left a heartbeat \
              request unanswered for 15 s, or whose heartbeats have also stopped."
         }
-        Brake::Graded => {
+        Breaker::ZoneConfirmation => {
             "Circuit breaker graded tripped. Many nodes became unreachable within a minute, which \
              may be a network partition. swimlet sets a node to Ready=Unknown only after every \
              other reachable zone confirms the failure, or after its kubelet is shown to be silent."
         }
-        Brake::CoveredByNone => {
+        Breaker::AgentsLeft => {
             "Most agents shut down within a few minutes (covered-by-none). This is a warning, and \
              does not restrict marking."
         }
     };
     warning("BrakeOn", "WithholdWrites", text.to_owned())
-        .deduplicated_by(brake.as_str(), BREAKER_EVENTS_MAX)
+        .deduplicated_by(breaker.as_str(), BREAKER_EVENTS_MAX)
 }
 
 /// Confirms to the operator that the pause annotation took effect.
@@ -273,16 +273,16 @@ fn pause(on: bool) -> EventContent {
     note.deduplicated_by("pause", BREAKER_EVENTS_MAX)
 }
 
-fn breaker_reset(brake: Brake) -> EventContent {
-    let text = match brake {
-        Brake::Share => "No pool is limited by its maxMarked any more (share).".to_owned(),
-        Brake::CoveredByNone => "The warning covered-by-none has ended.".to_owned(),
-        Brake::Minority | Brake::Graded => format!(
+fn breaker_reset(breaker: Breaker) -> EventContent {
+    let text = match breaker {
+        Breaker::PoolLimit => "No pool is limited by its maxMarked any more (share).".to_owned(),
+        Breaker::AgentsLeft => "The warning covered-by-none has ended.".to_owned(),
+        Breaker::Quorum | Breaker::ZoneConfirmation => format!(
             "Circuit breaker {} has reset and no longer suppresses marking.",
-            brake.as_str()
+            breaker.as_str()
         ),
     };
-    normal("BrakeOff", "ResumeWrites", text).deduplicated_by(brake.as_str(), BREAKER_EVENTS_MAX)
+    normal("BrakeOff", "ResumeWrites", text).deduplicated_by(breaker.as_str(), BREAKER_EVENTS_MAX)
 }
 
 fn warning(reason: &'static str, action: &'static str, note: String) -> EventContent {

@@ -67,7 +67,7 @@ impl Survey {
                 was_draining,
                 ..OrderBasis::default()
             },
-            open_cases: failed,
+            suspects: failed,
         };
         Ok(Cost::of(situation, &pods, &marked))
     }

@@ -120,7 +120,7 @@ fn stored(view: &NodeView) -> Option<Stored<'_>> {
 
 /// Logs a write, and records its Events.
 fn record_outcome(context: &MarkContext, begun: &Begun, end: &WriteEnd) {
-    let (node, episode) = (&begun.decision.node, begun.decision.episode);
+    let (node, episode) = (&begun.decision.node, begun.decision.decision_id);
     let name = node.name.as_str();
     match end {
         WriteEnd::WouldWrite(unknown) => {
@@ -161,7 +161,7 @@ fn record_outcome(context: &MarkContext, begun: &Begun, end: &WriteEnd) {
 /// Like [`record_outcome`], for the first step.
 fn record_pods_only(context: &MarkContext, begun: &Begun, mode: Mode) {
     let decision = &begun.decision;
-    let (node, episode) = (decision.node.name.as_str(), decision.episode);
+    let (node, episode) = (decision.node.name.as_str(), decision.decision_id);
     let left = decision.node_mark_in.unwrap_or_default();
     let message = match left.as_secs_f64() {
         0.0 => format!("{} Its other pods and the Node follow.", decision.summary()),

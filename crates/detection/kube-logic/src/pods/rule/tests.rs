@@ -56,7 +56,7 @@ fn should_if(order: PodOrder, was_draining: bool, pod: &PodFacts) -> Should {
         node: &name(DEAD),
         order,
         basis: &basis,
-        open_cases: &[name("suspect")].into(),
+        suspects: &[name("suspect")].into(),
     };
     decide(situation, pod)
 }

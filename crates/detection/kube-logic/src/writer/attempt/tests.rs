@@ -124,15 +124,19 @@ fn after_the_grace_period_slow_reads_do_not_stop_the_patch_but_a_freeze_does() {
         (50, 7, 7, false),
         (50, 3, 0, false),
     ];
-    for (stood, reads, polls, patches) in cases {
+    for (duration, reads, polls, patches) in cases {
         let (mut schedule, mut begun) = begin();
         for second in 1..=polls {
             let _ = schedule.due(NOW.moment + Duration::from_secs(second), true);
         }
-        begun.decision.evidence.stood = Duration::from_secs(stood);
+        begun.decision.evidence.duration = Duration::from_secs(duration);
         let moment = NOW.moment + Duration::from_secs(reads);
         let step = after_lease(&begun, Now { moment, ..NOW }, Ok(lease(1)));
-        assert_eq!(matches!(step, Step::Patch(_)), patches, "{stood} {reads}");
+        assert_eq!(
+            matches!(step, Step::Patch(_)),
+            patches,
+            "{duration} {reads}"
+        );
     }
 }
 

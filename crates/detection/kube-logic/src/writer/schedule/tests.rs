@@ -131,7 +131,7 @@ fn decisions_queued_during_a_back_off_are_returned_when_it_ends() {
     put(&mut schedule, START, "b");
     let due = schedule.due(START, true);
     let newer = Decision {
-        episode: 2,
+        decision_id: 2,
         ..decision("a", Verdict::KubeletDown)
     };
     schedule.put(START, newer).unwrap();
@@ -148,7 +148,7 @@ fn decisions_queued_during_a_back_off_are_returned_when_it_ends() {
     let due = schedule.due(until, true);
     let failed = WriteOutcome::Failed;
     assert_eq!(back(&due), [("a", failed), ("b", failed)]);
-    assert_eq!(due.back[0].0.episode, 2);
+    assert_eq!(due.back[0].0.decision_id, 2);
     assert!(schedule.is_empty());
 }
 

@@ -23,7 +23,7 @@ fn neither_a_lost_outcome_nor_a_stalled_watch_blocks_a_node_for_ever() {
 #[test]
 fn a_node_that_flaps_keeps_a_bounded_history() {
     let mut marks = Marks::default();
-    (0..20).for_each(|time| marks.record_episode(at(time)));
-    assert_eq!(marks.episodes().len(), EPISODES_KEPT);
+    (0..20).for_each(|time| marks.record_incident(at(time)));
+    assert_eq!(marks.incidents().len(), INCIDENTS_KEPT);
     assert_eq!(marks.damping(at(20)), 8);
 }

@@ -5,14 +5,14 @@ fn node() -> NodeName {
 }
 
 fn every_notice() -> Vec<Notice> {
-    let brakes = [
-        Brake::Minority,
-        Brake::Share,
-        Brake::Graded,
-        Brake::CoveredByNone,
+    let breakers = [
+        Breaker::Quorum,
+        Breaker::PoolLimit,
+        Breaker::ZoneConfirmation,
+        Breaker::AgentsLeft,
     ];
-    let on = brakes.map(|brake| Notice::BrakeOn { brake });
-    let off = brakes.map(|brake| Notice::BrakeOff { brake });
+    let on = breakers.map(|breaker| Notice::BrakeOn { breaker });
+    let off = breakers.map(|breaker| Notice::BrakeOff { breaker });
     let others = [
         Notice::CoveredByNone { left: 40 },
         Notice::ApiCutOffMany { nodes: 12 },
@@ -61,8 +61,11 @@ fn notices_are_deduplicated_by_subject_and_not_by_their_numbers() {
         need: 3,
     };
     assert_eq!(key(&unverifiable(0)), key(&unverifiable(2)));
-    let on = |brake| Notice::BrakeOn { brake };
-    assert_ne!(key(&on(Brake::Share)), key(&on(Brake::Graded)));
+    let on = |breaker| Notice::BrakeOn { breaker };
+    assert_ne!(
+        key(&on(Breaker::PoolLimit)),
+        key(&on(Breaker::ZoneConfirmation))
+    );
     let keys: std::collections::BTreeSet<_> = every_notice().iter().map(key).collect();
     assert_eq!(keys.len(), every_notice().len());
 }
@@ -71,7 +74,7 @@ fn notices_are_deduplicated_by_subject_and_not_by_their_numbers() {
 /// still marked beyond it.
 #[test]
 fn the_share_event_names_the_pools_limit_and_its_exception() {
-    let tripped = breaker_tripped(Brake::Share).note;
+    let tripped = breaker_tripped(Breaker::PoolLimit).note;
     for words in ["maxMarked", "heartbeats have also stopped"] {
         assert!(tripped.contains(words), "{tripped}");
     }
