@@ -6,9 +6,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use siphasher::sip::SipHasher24;
-use swimlet_judge::{
-    Explanation, Judge, NodeRef, Port, ROUNDS_MIN, ReadyCondition, ReadyStatus, Verdict,
-};
+use swimlet_judge::{Explanation, Judge, NodeRef, Port, ReadyCondition};
 use swimlet_protocol::Moment;
 
 /// The leader hears a running agent every 10 s, so its host fell silent within this time of the
@@ -47,43 +45,24 @@ pub(crate) struct Suspect {
 
 impl Suspect {
     pub(crate) fn all(judge: &Judge) -> Vec<Self> {
-        let minority = judge.breakers().quorum;
+        let lacks_quorum = judge.breakers().quorum;
         let explanations = judge.suspects().filter_map(|name| judge.explain(name));
         let suspect = |explanation: Explanation| Self {
             is_proven_off: judge.is_proven_off(&explanation.seen.node),
-            ..Self::new(explanation, minority)
+            ..Self::new(explanation, lacks_quorum)
         };
         explanations.map(suspect).collect()
     }
 
-    fn new(explanation: Explanation, minority: bool) -> Self {
-        let found = explanation.found.as_ref();
-        let silence = found.filter(|found| found.verdict == Verdict::Unreachable);
-        let unknown =
-            (explanation.seen.ready.clone()).filter(|ready| ready.status == ReadyStatus::Unknown);
-        let reason = unknown.as_ref().map(|ready| ready.reason.as_str());
-        let is_pods_only = unknown.is_none()
-            && explanation.standing.node_mark_in.is_some()
-            && explanation.pod_order.marks()
-            && found.is_some_and(|found| found.evidence.duration >= explanation.node_threshold);
-        let is_unreachable = if is_pods_only {
-            // The judge orders that mark only while the circuit breakers allow it.
-            silence.is_some_and(|found| found.is_due)
-        } else if reason == Verdict::Unreachable.reason() {
-            // The mark has passed the circuit breakers. A new leader needs witnesses of its own.
-            explanation.standing.verdict == Verdict::Unreachable
-                && silence.is_some_and(|found| found.evidence.rounds >= ROUNDS_MIN)
-        } else {
-            // Any other mark shows only that the kubelet has failed.
-            !minority && explanation.is_confirmed_unreachable
-        };
+    fn new(explanation: Explanation, lacks_quorum: bool) -> Self {
+        let (found, silence) = (explanation.found.as_ref(), explanation.host_silence());
         Self {
             kubelets: explanation.seen.kubelets().collect(),
             is_port_silent: silence.is_some_and(|found| found.evidence.port == Port::Silent),
-            unknown,
-            is_pods_only,
+            unknown: explanation.unknown().cloned(),
+            is_pods_only: explanation.do_marked_replicas_suffice(),
             silent_since: silence.map(|found| found.evidence.began),
-            is_unreachable,
+            is_unreachable: explanation.is_unreachable(lacks_quorum),
             is_held: explanation.seen.hold,
             is_proven_off: false,
             host_answers: found.is_some_and(|found| {

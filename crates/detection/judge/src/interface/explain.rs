@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use swimlet_protocol::Moment;
 
+use crate::constants::ROUNDS_MIN;
 use crate::interface::account::Missing;
 use crate::interface::evidence::{Evidence, Witness};
-use crate::interface::node::NodeSeen;
+use crate::interface::node::{NodeSeen, ReadyCondition, ReadyStatus};
 use crate::interface::pods::PodOrder;
 use crate::interface::standing::Standing;
 use crate::interface::table::Port;
@@ -43,6 +44,50 @@ pub struct Explanation {
     pub self_report: Option<SelfReport>,
     /// The times at which the node was marked in past incidents, oldest first.
     pub incidents: Vec<Moment>,
+}
+
+impl Explanation {
+    /// The Node's Ready condition, if that is Unknown.
+    #[must_use]
+    pub fn unknown(&self) -> Option<&ReadyCondition> {
+        (self.seen.ready.as_ref()).filter(|ready| ready.status == ReadyStatus::Unknown)
+    }
+
+    /// The current assessment, if it points to [`Verdict::Unreachable`].
+    #[must_use]
+    pub fn host_silence(&self) -> Option<&Found> {
+        (self.found.as_ref()).filter(|found| found.verdict == Verdict::Unreachable)
+    }
+
+    /// Whether the mark of its replicas permits what cannot be undone, while the Node waits for its delay. The failure
+    /// must have lasted as long as the Node's mark would need without that delay.
+    #[must_use]
+    pub fn do_marked_replicas_suffice(&self) -> bool {
+        self.unknown().is_none()
+            && self.standing.node_mark_in.is_some()
+            && self.pod_order.marks()
+            && (self.found.as_ref())
+                .is_some_and(|found| found.evidence.duration >= self.node_threshold)
+    }
+
+    /// Whether the host is silent, by evidence that the circuit breakers allow. `lacks_quorum` is the state of the
+    /// quorum breaker.
+    #[must_use]
+    pub fn is_unreachable(&self, lacks_quorum: bool) -> bool {
+        let silence = self.host_silence();
+        if self.do_marked_replicas_suffice() {
+            // The judge orders that mark only while the circuit breakers allow it.
+            silence.is_some_and(|found| found.is_due)
+        } else if self.unknown().map(|ready| ready.reason.as_str()) == Verdict::Unreachable.reason()
+        {
+            // The mark has passed the circuit breakers. A new leader needs witnesses of its own.
+            self.standing.verdict == Verdict::Unreachable
+                && silence.is_some_and(|found| found.evidence.rounds >= ROUNDS_MIN)
+        } else {
+            // Any other mark shows only that the kubelet has failed.
+            !lacks_quorum && self.is_confirmed_unreachable
+        }
+    }
 }
 
 /// The result of applying the detection rules to a node.

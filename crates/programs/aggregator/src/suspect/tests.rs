@@ -1,6 +1,8 @@
 use swimlet_judge::{Config, Input, NodeSeen, PodOrder};
 use swimlet_protocol::MemberKey;
 
+use swimlet_judge::{ROUNDS_MIN, ReadyStatus, Verdict};
+
 use super::*;
 
 const OURS: &str = "NodeUnreachableFromPeers";
