@@ -171,7 +171,7 @@ fn changed_by(
         ));
     }
     if awaits_no_witness_rule(explanation, request) {
-        let text = "If its host sends no packet, it is marked after NO_WITNESS_SILENCE.";
+        let text = "If its host sends no packet, it is marked after <no-witness silence>.";
         changes.push(fill_silence(text, request, &applicable));
     }
     if !explanation.may_write {
@@ -193,7 +193,7 @@ fn awaits_no_witness_rule(explanation: &Explanation, request: RequestStatus) -> 
         && matches!(request, RequestStatus::Unanswered { .. })
 }
 
-/// Replaces each `SILENCE` placeholder with what shows that this node's kubelet has stopped.
+/// Replaces each placeholder, such as `<breaker silence>`, with what shows that this node's kubelet has stopped.
 fn fill_silence(text: &str, request: RequestStatus, applicable: impl Fn(Wait) -> Wait) -> String {
     let intervals = "two heartbeat intervals without a heartbeat";
     let cannot_request = matches!(
@@ -213,11 +213,11 @@ fn fill_silence(text: &str, request: RequestStatus, applicable: impl Fn(Wait) ->
             )
         }
     };
-    text.replace("LONG_SILENCE", &silence(Wait::Full))
-        .replace("BREAKER_SILENCE", &silence(Wait::Breaker))
-        .replace("CUT_OFF_SILENCE", &silence(Wait::CutOff))
-        .replace("NO_WITNESS_SILENCE", &silence(Wait::NoWitness))
-        .replace("SILENCE", &silence(Wait::Witness))
+    text.replace("<full silence>", &silence(Wait::Full))
+        .replace("<breaker silence>", &silence(Wait::Breaker))
+        .replace("<cut-off silence>", &silence(Wait::CutOff))
+        .replace("<no-witness silence>", &silence(Wait::NoWitness))
+        .replace("<witness silence>", &silence(Wait::Witness))
 }
 
 /// Describes what ends a verdict, whichever rule produced it.
@@ -232,7 +232,7 @@ const fn condition_to_change(verdict: Verdict) -> &'static str {
         Verdict::AgentMissing | Verdict::Left => {
             "Its agent responds again, or its kubelet port and heartbeats stop too."
         }
-        Verdict::MeshCutOff => "A peer reaches it again. It is marked after CUT_OFF_SILENCE.",
+        Verdict::MeshCutOff => "A peer reaches it again. It is marked after <cut-off silence>.",
         Verdict::Unverifiable => {
             "More hosts can reach its UDP port 10270 or TCP port 10250. If the node is up, check the \
              firewalls between the nodes."
@@ -263,8 +263,8 @@ fn missing_evidence(found: &Found) -> Vec<String> {
         ),
         Missing::Threshold(time) => failure("failure threshold", time),
         Missing::Grace(time) => failure("grace period", time),
-        Missing::Silence(Wait::Full) => "LONG_SILENCE".to_owned(),
-        Missing::Silence(_) => "SILENCE".to_owned(),
+        Missing::Silence(Wait::Full) => "<full silence>".to_owned(),
+        Missing::Silence(_) => "<witness silence>".to_owned(),
         Missing::Expiry => {
             "a longer silence of its kubelet, and a live read of its Lease".to_owned()
         }
@@ -277,20 +277,20 @@ fn missing_evidence(found: &Found) -> Vec<String> {
 const fn condition_to_resume(rule: Rule) -> Option<&'static str> {
     Some(match rule {
         Rule::BrakeMinority => {
-            "The circuit breaker resets. A node that runs an agent is exempt after BREAKER_SILENCE."
+            "The circuit breaker resets. A node that runs an agent is exempt after <breaker silence>."
         }
         Rule::BrakeGraded => {
             "A host in every other reachable zone confirms the failure. The node is exempt after \
-             BREAKER_SILENCE."
+             <breaker silence>."
         }
         Rule::PoolLimit => {
             "A marked node of its pool recovers or is deleted. The node is marked beyond the limit \
-             after BREAKER_SILENCE."
+             after <breaker silence>."
         }
         Rule::SharedCause => {
             "Enough of the other nodes have proof of life again, or its kubelet ignores requests for \
              ten minutes. A node that has lost both its agent and its kubelet is exempt, and so is a \
-             host that sends no packet after SILENCE."
+             host that sends no packet after <witness silence>."
         }
         Rule::HangLimit => {
             "Few enough hosts hang, or were marked for that in the last five minutes. The limit \
@@ -544,7 +544,7 @@ mod tests {
         let old = text(RequestStatus::Unsupported);
         assert!(old.contains("after two heartbeat intervals"), "{old}");
         assert!(
-            !old.contains("request") && !old.contains("SILENCE"),
+            !old.contains("request") && !old.contains("silence>"),
             "{old}"
         );
     }

@@ -1,7 +1,7 @@
 //! Bytes on the wire: a version byte, then bincode with a hard limit.
 //!
-//! This is the only module that knows bincode. Version 2.0.1 is pinned, because
-//! the project behind it was abandoned. It is compact and checks lengths before it allocates.
+//! The messages derive bincode's traits, and this module chooses its configuration. Version 2.0.1 is pinned,
+//! because the project behind it was abandoned. It is compact and checks lengths before it allocates.
 //! The format is swimlet's own: little-endian varints, with enum variants numbered in declaration
 //! order. A security advisory would force a move to postcard or a hand-written codec, as a new wire
 //! version.

@@ -133,8 +133,8 @@ impl Expectation {
     /// Returns why the control plane would not survive.
     pub(crate) fn control_plane_loss(&self) -> Option<&str> {
         let mut findings = self.report.findings.iter();
-        let loss = findings.find(|finding| finding.reason == Cause::ControlPlane)?;
-        Some(&loss.cause)
+        let loss = findings.find(|finding| finding.cause == Cause::ControlPlane)?;
+        Some(&loss.detail)
     }
 }
 

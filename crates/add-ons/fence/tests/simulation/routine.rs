@@ -7,6 +7,28 @@ use crate::{Run, Worker, seconds};
 
 const PLANNED_DELAY_S: i64 = 150;
 
+#[derive(Clone, Copy)]
+enum Work {
+    Drain,
+    Uncordon,
+    ShutDown,
+    Remove,
+    /// High availability restarts the machine between two readings.
+    Restart,
+}
+
+/// Some kinds are twice as likely as the others.
+const WORK: [Work; 8] = [
+    Work::Drain,
+    Work::Drain,
+    Work::Uncordon,
+    Work::ShutDown,
+    Work::ShutDown,
+    Work::Remove,
+    Work::Restart,
+    Work::Restart,
+];
+
 impl World {
     /// Lets an operator, an autoscaler or a hypervisor work on one node.
     pub(crate) fn do_routine_work(&mut self) {
@@ -20,8 +42,8 @@ impl World {
                 .fence
                 .as_ref()
                 .is_none_or(|fence| fence.phase.has_ended());
-        match random.below(8) {
-            0 | 1 if is_in_service => {
+        match random.pick(&WORK) {
+            Work::Drain if is_in_service => {
                 api.cordoned = true;
                 // The pod that will reboot the node survives the drain.
                 if random.one_in(2) {
@@ -31,8 +53,8 @@ impl World {
                 api.node_version += 1;
                 api.attached_until = now + random.pick(&[5, 400]);
             }
-            2 if is_in_service => api.cordoned = false,
-            3 | 4 if is_in_service => {
+            Work::Uncordon if is_in_service => api.cordoned = false,
+            Work::ShutDown if is_in_service => {
                 host.power_off();
                 // Without graceful node shutdown, only the cordon announces it.
                 if !api.cordoned || random.one_in(2) {
@@ -46,9 +68,8 @@ impl World {
                     host.cut_off = random.one_in(2);
                 }
             }
-            5 => api.being_removed = random.one_in(3),
-            // High availability restarts the machine between two readings.
-            6 | 7 if host.cut_off && host.runs(now) => {
+            Work::Remove => api.being_removed = random.one_in(3),
+            Work::Restart if host.cut_off && host.runs(now) => {
                 host.power_off();
                 host.power_on(now);
             }

@@ -56,13 +56,18 @@ impl View<'_> {
         Some(self.after_stalled_watch(node, asked_at.max(self.overdue_since(node)?)))
     }
 
+    /// The silence that began at `since`, without the time that a lost API server explains.
+    ///
+    /// That loss can stall the kubelet's watch. The full wait outlasts the stall, but the kubelet then answers only in
+    /// its next status loop. So the silence counts from one loop after the loss.
     fn after_stalled_watch(&self, node: &Node, since: Moment) -> Silence {
-        // The full wait outlasts a stalled watch, but not the status loop that follows its end. A loss
-        // after the first loop explains no silence, and a control plane node uses its own server.
+        // A control plane node uses its own API server.
         let lost_at = self.echoes.api_server_lost_at();
         let lost_at = lost_at.filter(|_| !node.control_plane);
-        let resumes_at = lost_at.map(|at| at.min(since + STATUS_LOOP) + STATUS_LOOP);
-        self.silence(node, Awaited::Answer, resumes_at.at_least(since))
+        // A working kubelet would have answered by then, so a later loss postpones the start no further.
+        let answer_due_at = since + STATUS_LOOP;
+        let next_loop_at = lost_at.map(|lost_at| lost_at.min(answer_due_at) + STATUS_LOOP);
+        self.silence(node, Awaited::Answer, next_loop_at.at_least(since))
     }
 
     /// The time in which the Node has brought no echo, which is zero until it is asked. `None` if the pod

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 pub const CLOSED_WITHIN: Duration = Duration::from_secs(2);
 
 /// The [`Cleaner::problem`] of a cleaner that cannot tell which pod a Service's client is connected
-/// to. Clients compare it, so it never changes.
+/// to. It is shown to operators, and it is also the only sign of that state in `/v1` and in the cleaners' reports.
+/// Other releases compare it, so its text must never change. Use [`Cleaner::misses_services`] to test for it.
 pub const SERVICES_OUTSIDE_CONNTRACK: &str = "the data plane translates Services outside conntrack";
 
 /// `/v1/connections`: what one aggregator knows about the connection cleaners. It is empty while

@@ -135,8 +135,8 @@ impl<'a> Assessment<'a> {
             outages,
             node_deleted: (self.node_deleted.as_ref().map(compare))
                 .filter(|deleted| *deleted != outages),
-            reason: current.cause,
-            cause: current.detail,
+            cause: current.cause,
+            detail: current.detail,
             change: (!partial || !is_brief).then(|| current.cause.change(partial)),
             command: None,
         }
@@ -177,7 +177,7 @@ impl<'a> Assessment<'a> {
         let mut finding = self.finding(id.clone(), blast_radius, |forecast| {
             forecast.recovery(slowest)
         });
-        if is_job && finding.reason == Cause::Restart {
+        if is_job && finding.cause == Cause::Restart {
             finding.change = None;
         }
         Some(finding)
@@ -192,7 +192,7 @@ impl<'a> Assessment<'a> {
         let is_pinned = || self.failure.obstacle(first) == Some(Obstacle::NoOtherNode);
         let belongs_to_node = workload.controller == Controller::Node
             || (workload.name.ends_with(node) && is_pinned());
-        match (workload.controller, finding.reason) {
+        match (workload.controller, finding.cause) {
             _ if belongs_to_node
                 && first.services.is_empty()
                 && first.blast_radius() == BlastRadius::Workload =>
@@ -204,7 +204,7 @@ impl<'a> Assessment<'a> {
             _ => {}
         }
         finding
-            .cause
+            .detail
             .insert_str(0, "it has no Ready replica elsewhere; ");
         finding
     }
@@ -257,7 +257,7 @@ impl<'a> Assessment<'a> {
         let mut finding = self.finding(name, BlastRadius::Part, |forecast| {
             Recovery::new(forecast.deleted(replica), Cause::PublishesNotReady, detail)
         });
-        // Peers find each other through a headless one, and need the setting. So do swimlet's.
+        // Advise no change for a headless Service. Its pods use that setting to find each other before they are ready.
         if service.is_headless {
             finding.change = None;
         }

@@ -101,9 +101,9 @@ fn affected(main: &Finding, others: &[Finding]) -> Vec<String> {
     // A workload's own Lease adds no information.
     let others = others
         .iter()
-        .filter(|finding| finding.change.is_some() && finding.reason != Cause::LeaderLease);
+        .filter(|finding| finding.change.is_some() && finding.cause != Cause::LeaderLease);
     let (webhooks, workloads): (Vec<_>, Vec<_>) =
-        others.partition(|finding| finding.reason == Cause::Webhook);
+        others.partition(|finding| finding.cause == Cause::Webhook);
     if let Some(first) = webhooks.first() {
         let blocked = match first.blast_radius {
             BlastRadius::Pods => "the replacement of pods",
@@ -114,7 +114,7 @@ fn affected(main: &Finding, others: &[Finding]) -> Vec<String> {
     }
     affected.extend(workloads.iter().map(|finding| {
         let outage = finding.outages.shown();
-        match finding.reason {
+        match finding.cause {
             Cause::BlockedByWebhook => format!("{} ({outage})", finding.workload),
             _ => finding.workload.clone(),
         }
@@ -126,7 +126,7 @@ impl Entry<'_> {
     fn reads_like(&self, other: &Self) -> bool {
         let (one, two) = (self.main, other.main);
         let deleted = |main: &Finding| main.node_deleted.unwrap_or(main.outages);
-        (one.partial, one.change, &one.cause) == (two.partial, two.change, &two.cause)
+        (one.partial, one.change, &one.detail) == (two.partial, two.change, &two.detail)
             && one.outages.is_close_to(two.outages)
             && deleted(one).is_close_to(deleted(two))
             && self.affected == other.affected
@@ -147,7 +147,7 @@ impl Entry<'_> {
             page.row("Or", &text, tone);
         }
         show_names(page, "Affects", &self.affected);
-        page.row("Cause", &main.cause, Tone::Plain);
+        page.row("Cause", &main.detail, Tone::Plain);
         page.row("Change", main.change.unwrap_or_default(), Tone::Plain);
         if let Some(command) = &main.command {
             page.command(command);

@@ -73,8 +73,11 @@ pub(super) struct Finding {
     pub(super) outages: Compared<Outage>,
     /// The outages if the cloud deletes the Node, where they differ.
     pub(super) node_deleted: Option<Compared<Outage>>,
-    pub(super) reason: Cause,
-    pub(super) cause: String,
+    #[serde(rename = "reason")]
+    pub(super) cause: Cause,
+    /// The cause as a sentence.
+    #[serde(rename = "cause")]
+    pub(super) detail: String,
     /// `None` if the user cannot or need not change anything.
     #[serde(serialize_with = "or_none_needed")]
     pub(super) change: Option<&'static str>,
@@ -208,7 +211,7 @@ impl Ranking {
         groups.sort_by_cached_key(|group| {
             let (main, members) = (&group[0], group.iter());
             let blast_radius = members.clone().map(|finding| finding.blast_radius).max();
-            let blocked = members.filter(|finding| finding.reason == Cause::BlockedByWebhook);
+            let blocked = members.filter(|finding| finding.cause == Cause::BlockedByWebhook);
             let is_listed = main.change.is_some();
             let rank = (
                 is_listed,
@@ -216,7 +219,7 @@ impl Ranking {
                 blocked.count(),
                 main.outages.severity(),
             );
-            (Reverse(rank), main.reason)
+            (Reverse(rank), main.cause)
         });
         Report {
             findings: groups.into_iter().flatten().collect(),

@@ -309,7 +309,7 @@ async fn a_stateful_pod_and_a_published_endpoint_need_a_fence_that_works() {
         }
     }
     let zone = mock.find(Scope::Zone("a".into()), DB).await.unwrap();
-    assert!(zone.cause.ends_with("maxFenced"), "{zone:?}");
+    assert!(zone.detail.ends_with("maxFenced"), "{zone:?}");
 }
 
 #[tokio::test]
@@ -330,12 +330,12 @@ async fn an_attached_or_local_volume_delays_its_pods_replacement() {
         assert_eq!(mock.swimlet(WEB).await, expected, "{mode} {driver}");
         let zone = mock.find(Scope::Zone("a".into()), WEB).await.unwrap();
         assert_eq!(
-            (zone.reason, zone.outages.swimlet),
+            (zone.cause, zone.outages.swimlet),
             (Cause::LocalVolume, UntilNodeReturns)
         );
         let spread = mock.with("pods.+", pod("ReplicaSet", "web", "b1"));
         let one = spread.find(Scope::Zone("a".into()), WEB).await.unwrap();
-        assert_eq!((one.reason, one.partial), (Cause::LocalVolume, true));
+        assert_eq!((one.cause, one.partial), (Cause::LocalVolume, true));
     }
 }
 
@@ -377,7 +377,7 @@ async fn a_refused_eviction_is_never_repeated_but_a_fence_is() {
         assert_eq!(early.outages(WEB).await, Some([UntilOperatorActs; 2]));
         let found = early.find(Scope::AnyNode, WEB).await.unwrap();
         assert_eq!(found.group, "Deployment ns/hook");
-        assert!(found.cause.ends_with("only five times"), "{found:?}");
+        assert!(found.detail.ends_with("only five times"), "{found:?}");
         assert_eq!(early.fenced().swimlet(WEB).await, Timed(fenced));
         assert_eq!(mock.with(toleration, 400).swimlet(WEB).await, Timed(411));
     }
@@ -585,7 +585,7 @@ async fn no_command_loses_a_toleration_or_contains_shell_syntax() {
         let found = report
             .findings
             .iter()
-            .find(|finding| finding.reason == Cause::Toleration);
+            .find(|finding| finding.cause == Cause::Toleration);
         assert_eq!(found.unwrap().command, None);
     }
 }

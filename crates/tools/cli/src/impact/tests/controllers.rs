@@ -64,7 +64,7 @@ async fn a_job_recovers_as_its_controller_allows() {
         let mock = job(pods, spec.clone());
         assert_eq!(mock.swimlet(JOB).await, marked, "{spec}");
         let found = mock.fenced().find(Scope::AnyNode, JOB).await.unwrap();
-        let found = (found.outages.swimlet, found.reason);
+        let found = (found.outages.swimlet, found.cause);
         assert_eq!(found, (fenced, reason), "{spec}");
     }
 }
