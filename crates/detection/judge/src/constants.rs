@@ -201,8 +201,8 @@ pub(crate) const QUIET_AFTER: Duration = Duration::from_secs(480);
 
 // ---- heartbeat requests ---------------------------------------------------------
 
-/// How long a suspicion must stay open before its kubelet is asked. Verifiers close a false suspicion within
-/// a round trip, so packet loss causes no API writes.
+/// How long a suspicion must stay open before the leader asks the node's kubelet for a heartbeat. Verifiers close a
+/// false suspicion within a round trip, so packet loss causes no API writes.
 pub(crate) const ASK_AFTER: Duration = Duration::from_millis(250);
 /// How soon a request normally follows a failed check. With the 32 s until a lost API server fails
 /// the proof check, and [`IN_TREE_GRACE`], it stays within 85 s.

@@ -55,7 +55,7 @@ pub(crate) struct Facts {
     pub(crate) has_just_reverted: bool,
     /// Peers have found both the agent and the kubelet gone within the grace period. On a thrashing host,
     /// the agent answers now and then.
-    pub(crate) has_agent_stopped: bool,
+    pub(crate) has_recently_lost_agent_and_kubelet: bool,
     /// The kubelet has announced a shutdown, and has not contradicted that.
     pub(crate) is_shutting_down: bool,
     /// How many nodes failed within a minute of this one.
@@ -64,7 +64,8 @@ pub(crate) struct Facts {
     pub(crate) others_live: bool,
     /// An API server was just lost, and an unreachable node has echoed.
     pub(crate) stalled_watches_are_likely: bool,
-    /// Control requests through Nodes fail, and only a few suspects ignore an accepted request.
+    /// A control request through a Node could not be written, no other is pending, and few suspects have a pending
+    /// request.
     pub(crate) node_controls_fail: bool,
     /// Kubernetes' own detection is slow or off.
     pub(crate) is_only_detector: bool,
@@ -75,8 +76,9 @@ pub(crate) struct Facts {
 /// The state of the rule for a hung host on one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HangMark {
-    /// The rule is off, another has marked the replicas, or the agent has recently been silent beside a running
-    /// kubelet. Busy pods starve the agent first, and then slow its kubelet down for longer than the rule waits.
+    /// The rule is off, another rule has marked the replicas, or in the last minute the agent stayed silent although
+    /// its kubelet answered. Busy pods starve the agent first, and then slow its kubelet down for longer than the rule
+    /// waits.
     RuledOut,
     Possible,
     /// It has marked the replicas, and the kubelet has answered neither its request nor a check of its port.
@@ -112,7 +114,7 @@ pub(crate) struct Limits {
     pub(crate) is_quorum_confirmed: bool,
     /// One more mark would exceed the limit of one of the node's pools.
     pub(crate) is_pool_full: bool,
-    /// More hosts hang, or were recently marked for that, than one or a tenth of all.
+    /// At least two hosts, and more than a tenth of the monitored nodes, hang or were recently marked for a hang.
     pub(crate) do_too_many_hang: bool,
     pub(crate) has_several_zones: bool,
 }
@@ -139,7 +141,7 @@ impl View<'_> {
         Facts {
             switches: self.switches,
             kubelet: self.kubelet(node, peers.silence.began()),
-            has_agent_stopped: peers.has_lost_agent_and_kubelet
+            has_recently_lost_agent_and_kubelet: peers.has_lost_agent_and_kubelet
                 || (node.lost_agent_and_kubelet_at).is_younger(now, IN_TREE_GRACE),
             peers,
             missing_proof: self.missing_proof(node),
@@ -155,7 +157,7 @@ impl View<'_> {
                 .suspicion
                 .as_ref()
                 .map_or(Extent::One, Suspicion::extent),
-            others_live: self.census.renewed > 0,
+            others_live: self.census.cut_off_from_peers > 0,
             stalled_watches_are_likely: self.echoes.stalled_watches_are_likely(now),
             node_controls_fail: self.echoes.node_controls_fail(),
             is_only_detector: self.api.is_only_detector(),
@@ -182,7 +184,8 @@ impl View<'_> {
     pub(crate) fn limits(&self, node: &Node, began: Moment) -> Limits {
         let shared_cause_at = self.breakers.shared_cause_seen_at();
         let most_failed_at = self.breakers.most_kubelets_failed_at;
-        // A kubelet's last heartbeat may be older than most of the cluster.
+        // The last heartbeat may predate most Nodes, which `seen` would then leave out. So count from when the kubelet
+        // became overdue.
         let failed_at = self.overdue_since(node).at_least(began);
         Limits {
             is_on_hold: node.seen.hold,

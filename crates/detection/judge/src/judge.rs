@@ -340,7 +340,7 @@ impl Judge {
             return RequestStatus::NoPod;
         };
         let counts = self.view().unanswered(known).is_silent_by(Wait::Witness);
-        if known.requests.is_askable() && !known.requests.is_bound() {
+        if known.requests.is_askable() && !known.requests.must_echo() {
             return RequestStatus::NoPod;
         }
         known.requests.status(counts)

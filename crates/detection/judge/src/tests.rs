@@ -113,7 +113,7 @@ impl Facts {
             applied_mark: None,
             hang_mark: HangMark::Possible,
             has_just_reverted: false,
-            has_agent_stopped: false,
+            has_recently_lost_agent_and_kubelet: false,
             is_shutting_down: false,
             extent: Extent::One,
             others_live: false,
@@ -382,7 +382,7 @@ impl Kubelet {
         self.unanswered = Unanswered {
             trusted,
             trusted_with_sample: trusted,
-            was_in_sight: true,
+            has_heard_node_or_majority: true,
             missed_two_periods: silent == Silent::ByHeartbeats,
             through_pod: Wait::Full.duration() * u32::from(silent == Silent::ByRequest),
             ..Unanswered::default()

@@ -204,7 +204,7 @@ fn is_due(view: &View<'_>, node: &Node) -> bool {
 fn pod_may_answer(view: &View<'_>, node: &Node) -> bool {
     let pod = &node.requests;
     let is_young = |asked_at| view.now.since(asked_at) < ECHO_WITHIN;
-    pod.is_bound() && pod.works() && pod.open_since().is_none_or(is_young)
+    pod.must_echo() && pod.works() && pod.open_since().is_none_or(is_young)
 }
 
 /// Whether a host that answers is on its way to a mark, which [waits](crate::rules::holds::chance_to_object)
@@ -242,7 +242,7 @@ fn pod_had_its_turn(view: &View<'_>, node: &Node, since: Moment) -> bool {
     let is_stalled = view.has_outlasted_echoes(node, since);
     if !pod.works() {
         true
-    } else if pod.is_bound() {
+    } else if pod.must_echo() {
         is_stalled && !view.can_ask(node) && !view.unanswered(node).is_silent_by(Wait::Full)
     } else {
         let was_asked = pod.open_since().is_some() || pod.asked_at() >= Some(since);

@@ -173,7 +173,7 @@ impl Requester {
         let is_measured = |node: &Node| {
             let open = node.requests.open_since();
             open.is_some_and(|since| now.since(since) >= ASK_GAP_MIN)
-                && (node.requests.is_bound() || node.heartbeats.renews_within(RENEWAL_SEEN_WITHIN))
+                && (node.requests.must_echo() || node.heartbeats.renews_within(RENEWAL_SEEN_WITHIN))
                 && needs_heartbeat(view, node)
                 && (mark_depends_on_echoes(node, now)
                     || !view.unanswered(node).is_silent_by(Wait::Full)
@@ -187,7 +187,7 @@ impl Requester {
             let answers = !node.lacks_proof() || node.requests.echoed_since(echoed_recently);
             let is_asked = just_asked.iter().any(|(name, _)| name == node.name());
             let is_free = node.requests.open_since().is_none() && !node.requests.is_in_transit(now);
-            answers && node.requests.is_bound() && may_ask(node) && is_free && !is_asked
+            answers && node.requests.must_echo() && may_ask(node) && is_free && !is_asked
         });
         // After an unanswered one, a kubelet that has echoed keeps the silence from restarting.
         let latest = self.controls[..older]

@@ -50,7 +50,7 @@ pub(crate) struct Rounds {
 pub(crate) struct Request {
     verifier: MemberKey,
     pub(crate) sent_at: Moment,
-    /// The round as the suspicions know it; a large round needs several wire rounds.
+    /// The round's ID in each suspicion; a large round needs several wire rounds.
     round: u32,
     subjects: Vec<VerifySubject>,
 }
@@ -219,8 +219,8 @@ impl Rounds {
 
     /// Sends a round, in as many wire rounds as the busiest verifier needs datagrams.
     ///
-    /// If too many requests are pending, some verifiers are skipped. They differ each time, or the
-    /// same suspicions would never get their witnesses.
+    /// If too many requests are pending, some verifiers are skipped. They differ each time, or the same nodes would
+    /// never get enough witnesses.
     fn send(&mut self, now: Moment, round: u32, batch: Batch, outbox: &mut Outbox) {
         let mut batch: Vec<_> = batch.into_iter().collect();
         let start = start_of(self.turn, batch.len());
@@ -355,7 +355,7 @@ fn due_suspicions<'a>(view: &View<'a>, budget: usize, delay: Delay) -> Vec<(Slot
         return Vec::new();
     }
     let mut due: Vec<_> = due_by(view.now + ROUND_SLACK).collect();
-    // A late process would not return to a finished suspicion before its rounds expire.
+    // A late process would not return to a suspicion that has all its rounds before they expire.
     let finished_yield = due.len() > budget && delay.slowdown() == 1;
     due.sort_by_cached_key(|(slot, suspicion)| {
         let node = &nodes[*slot];

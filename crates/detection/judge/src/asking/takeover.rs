@@ -16,14 +16,14 @@ use crate::interface::output::Output;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Takeover {
-    /// The nodes whose open suspicion is flagged as that of an aggregator's host, as of the last tick.
+    /// The suspected nodes that run, or ran, another aggregator, as of the last tick.
     suspects: BTreeSet<NodeName>,
     /// The latest [`Output::SilentHosts`].
     reported: Vec<NodeName>,
 }
 
 impl Takeover {
-    /// Flags the suspicions of other aggregators' hosts. The flag outlasts the aggregator's membership,
+    /// Flags each suspicion about a node that runs another aggregator. The flag outlasts the aggregator's membership,
     /// which ends within seconds of its host's failure.
     pub(crate) fn flag_hosts(
         &mut self,

@@ -71,6 +71,7 @@ impl Api {
         self.leases_suffice = suffice;
     }
 
+    /// Whether Kubernetes notices within a minute that a kubelet has stopped renewing its Lease.
     pub(crate) const fn leases_suffice(&self) -> bool {
         self.leases_suffice
     }

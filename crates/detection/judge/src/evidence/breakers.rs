@@ -87,7 +87,7 @@ impl Breakers {
 
     /// Records how many nodes share a cause, and returns the notice if that has just begun.
     pub(crate) fn set_shared_cause(&mut self, now: Moment, nodes: Option<usize>) -> Option<Notice> {
-        // A count that hovers at the limit is one incident.
+        // A count that hovers at the limit causes only one notice.
         let is_new = !self.shared_cause_seen_at.is_within(now, IN_TREE_GRACE);
         self.shared_cause = nodes;
         let nodes = nodes?;
@@ -191,7 +191,7 @@ impl Breakers {
             agents_left: self.tripped.contains(&Breaker::AgentsLeft),
             paused: self.paused,
             seen: census.seen,
-            unknown: census.unknown,
+            unknown: census.marked,
             monitored: census.monitored,
             failed_recently: census.silence_confirmed,
         }

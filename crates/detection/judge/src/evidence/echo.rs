@@ -154,17 +154,17 @@ impl EchoTrack {
         };
     }
 
-    /// Since when a healthy kubelet has been bound to echo. Until the container runs, an image pull or
-    /// a mount can block the pod's worker for minutes.
-    pub(crate) fn bound_since(&self) -> Option<Moment> {
+    /// Since when a healthy kubelet has been certain to echo a request. Until the container runs, an image pull or a
+    /// mount can block the pod's worker for minutes.
+    pub(crate) fn must_echo_since(&self) -> Option<Moment> {
         let (pod, Container::RunsSince(since)) = (self.pod.as_ref()?, self.container) else {
             return None;
         };
         (pod.observed? <= pod.generation).then_some(since)
     }
 
-    pub(crate) fn is_bound(&self) -> bool {
-        self.bound_since().is_some()
+    pub(crate) fn must_echo(&self) -> bool {
+        self.must_echo_since().is_some()
     }
 
     /// Whether the kubelet can be asked, and the latest request did not fail.

@@ -40,7 +40,8 @@ pub(crate) struct EchoHealth {
     elected_at: Moment,
     /// Whether several reachable nodes leave their control requests unanswered.
     blocked: bool,
-    /// Whether control requests through Nodes fail, and only a few suspects ignore an accepted request.
+    /// Whether a control request through a Node could not be written, no other is pending, and few suspects have a
+    /// pending request.
     node_controls_fail: bool,
     /// The short waits count no earlier time: echoes were blocked, or this aggregator did not lead.
     trusted_from: Moment,
@@ -63,7 +64,7 @@ struct Sample {
     unanswered: Vec<Moment>,
     /// When the open requests through Nodes were made, in order.
     open_through_node: Vec<Moment>,
-    /// When the latest suspicion was opened whose kubelet has echoed since.
+    /// The latest time at which a node became suspected whose kubelet has echoed since.
     live_suspicion_opened_at: Option<Moment>,
 }
 
@@ -242,7 +243,7 @@ impl EchoHealth {
                     Some(sample.live_suspicion_opened_at.at_least(opened));
                 continue;
             }
-            if through_pod && node.requests.is_bound() && !self.is_in_transit(now, node) {
+            if through_pod && node.requests.must_echo() && !self.is_in_transit(now, node) {
                 sample.unanswered.extend(node.unanswered_since());
             }
             sample.open_through_node.extend(node.node_request_since());
@@ -271,13 +272,13 @@ impl EchoHealth {
     /// requests unanswered that they were bound to echo.
     pub(crate) fn sample_unanswered(&self, node: &Node) -> Option<Moment> {
         let since = self.sample_since(node, node.requests.asked_at(), |sample| &sample.unanswered);
-        since.filter(|_| node.requests.is_bound())
+        since.filter(|_| node.requests.must_echo())
     }
 
     /// Whether [`Self::sample_unanswered`] would hold if the suspect had not been asked itself.
     pub(crate) fn has_sample_for(&self, node: &Node) -> bool {
         let since = self.sample_since(node, None, |sample| &sample.unanswered);
-        since.is_some() && node.requests.is_bound()
+        since.is_some() && node.requests.must_echo()
     }
 
     /// Like [`Self::sample_unanswered`], for requests through Nodes.

@@ -64,7 +64,8 @@ impl Pools {
     }
 }
 
-/// A mark that observe mode only reports must not suppress a real one.
+/// Whether the node's mark counts towards the pool's limit. A mark that observe mode only reports must not suppress a
+/// real one.
 fn uses_limit(node: &Node, pool: &Pool) -> bool {
     let is_enforced = node.policy.as_ref().map(|policy| policy.mode) == Some(Mode::Enforce);
     is_enforced || pool.mode == Mode::Observe

@@ -46,8 +46,8 @@ impl RecentEchoes {
         self.answered_at
     }
 
-    /// When the latest request was made whose echo the other kubelets have had the time to follow. The
-    /// first kubelet to recover from a stall says nothing about them.
+    /// When the latest request was made whose echo is at least [`STATUS_LOOP`] old, so that other kubelets have had
+    /// time to answer too. The first kubelet to recover from a stall says nothing about them.
     pub(crate) const fn settled_at(&self) -> Moment {
         self.settled_at
     }

@@ -69,7 +69,8 @@ pub(crate) struct Node {
     pub(crate) agent_known_since: Moment,
     /// When its kubelet may last have begun to revert marks: a pod was reverted, or its host returned.
     pub(crate) reverting_at: Option<Moment>,
-    /// When the first long API outage ended since its Node's mark or its host's return. It could revert nothing before.
+    /// The end of the first long API outage after the Node was marked or its host returned. Until then, the kubelet
+    /// could not revert the mark.
     pub(crate) outage_ended_at: Option<Moment>,
     /// When a device last proved that the machine was off.
     proven_off_at: Option<Moment>,
@@ -396,7 +397,8 @@ impl Node {
         self.seen.hold || self.plan(None).is_some()
     }
 
-    /// Whether its kubelet may be running, and has not had the time to show that.
+    /// Whether to delay marking its pods, because its kubelet may be running and has had less than [`REVERTS_WITHIN`]
+    /// to revert a mark.
     pub(crate) fn are_pods_spared(&self, now: Moment) -> bool {
         latest([self.reverting_at, self.outage_ended_at]).is_younger(now, REVERTS_WITHIN)
     }
@@ -556,16 +558,17 @@ impl Node {
     /// Since when its pod has had an open request whose silence counts. A kubelet that was not bound to
     /// echo must also have missed the renewal of a default Lease.
     pub(crate) fn pod_request_since(&self) -> Option<Moment> {
-        let (open_since, bound_since) = (self.requests.open_since()?, self.requests.bound_since());
-        (bound_since.is_some() || self.heartbeats.missed_default_renewal())
-            .then(|| bound_since.at_least(open_since))
+        let (open_since, must_echo_since) =
+            (self.requests.open_since()?, self.requests.must_echo_since());
+        (must_echo_since.is_some() || self.heartbeats.missed_default_renewal())
+            .then(|| must_echo_since.at_least(open_since))
     }
 
     /// Since when its Node has had an open request whose silence counts.
     pub(crate) fn node_request_since(&self) -> Option<Moment> {
         let open_since = self.node_requests.open_since();
-        let is_bound = self.node_requests.unproven_minor().is_none();
-        open_since.filter(|_| is_bound && !self.ignores_node_requests())
+        let must_echo = self.node_requests.unproven_minor().is_none();
+        open_since.filter(|_| must_echo && !self.ignores_node_requests())
     }
 
     /// Whether its kubelet has outlived a request through the Node, as one might whose version no longer

@@ -402,9 +402,8 @@ impl Suspicion {
         self.next_round_at = self.next_round_at.min(time);
     }
 
-    /// Returns to the full rate if a direct check from `asked_at` found the node silent, and returns
-    /// whether it did. An answer that arrives after the next round was sent belongs to a suspicion at that
-    /// rate already.
+    /// Returns to the full rate if a direct check from `asked_at` found the node silent, and returns whether it did. An
+    /// answer that arrives after the next round was sent shows that the node is already verified at that rate.
     pub(crate) fn resume_full_rate(&mut self, asked_at: Moment, interval: Duration) -> bool {
         let alive_until = self.tls_answered_at.unwrap_or(self.opened_at);
         let resumes = self.rounds.back().map(Round::asked_at) == Some(asked_at)

@@ -67,14 +67,14 @@ pub(crate) struct Census {
     sampled: Heard,
     pub(crate) monitored: usize,
     /// The number of marked nodes.
-    pub(crate) unknown: usize,
+    pub(crate) marked: usize,
     /// The number of nodes whose silence two hosts confirmed within the last minute.
     pub(crate) silence_confirmed: usize,
     /// The number of nodes that failed within the last minute, whether confirmed or not.
     pub(crate) failed_recently: usize,
     /// The number of nodes that became unreachable within the last minute and have renewed or
     /// echoed since.
-    pub(crate) renewed: usize,
+    pub(crate) cut_off_from_peers: usize,
     /// The number of nodes that hang now, or were recently marked for that.
     hung: usize,
     /// The number of agents that have left gracefully.
@@ -266,7 +266,7 @@ impl World {
                 continue;
             }
             census.monitored += 1;
-            census.unknown += usize::from(node.is_marked());
+            census.marked += usize::from(node.is_marked());
             if !census.several_zones && node.seen.zone != Zone::default() {
                 census.several_zones = *zone.get_or_insert(&node.seen.zone) != &node.seen.zone;
             }
@@ -274,7 +274,7 @@ impl World {
             census.silence_confirmed +=
                 usize::from(within(node.confirmed_at(), MASS_FAILURE_WITHIN));
             census.failed_recently += usize::from(node.failed_recently(now));
-            census.renewed += usize::from(node.is_cut_off_from_peers(now));
+            census.cut_off_from_peers += usize::from(node.is_cut_off_from_peers(now));
             census.left_recently += usize::from(within(node.contact.left_at(), ALL_LEFT_WITHIN));
             let alive = node.is_alive(now);
             // An agent that has just left in a rollout may be on either side of a partition.
@@ -405,7 +405,8 @@ impl Census {
         is_many(self.silence_confirmed, self.monitored)
     }
 
-    /// Whether more hosts hang, or were recently marked for that, than one or a tenth of all.
+    /// Whether at least two hosts, and more than a tenth of the monitored nodes, hang or were recently marked for a
+    /// hang.
     pub(crate) const fn exceeds_hang_limit(&self) -> bool {
         self.hung > 1 && HANG_LIMIT.exceeded_by(self.hung, self.monitored)
     }

@@ -136,7 +136,7 @@ impl View<'_> {
 
     /// Whether the kubelet would be bound to echo a request through its pod, and those are known to work.
     pub(crate) fn can_ask(&self, node: &Node) -> bool {
-        node.requests.is_bound() && node.requests.works() && self.echoes.worked_recently(self.now)
+        node.requests.must_echo() && node.requests.works() && self.echoes.worked_recently(self.now)
     }
 }
 

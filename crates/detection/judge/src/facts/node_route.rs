@@ -1,7 +1,7 @@
 //! What a kubelet has done with heartbeat requests through its Node.
 //!
-//! Its silence is evidence only after the full wait. Control requests prove only the path, because a kubelet
-//! may have a slower status loop than the others, or a hung runtime.
+//! Its silence is evidence only after the full wait (46 s), which outlasts a stalled watch. Control requests prove only
+//! the path, because a kubelet may have a slower status loop than the others, or a hung runtime.
 
 use swimlet_protocol::Moment;
 
@@ -58,8 +58,8 @@ impl View<'_> {
 
     /// The silence that began at `since`, without the time that a lost API server explains.
     ///
-    /// That loss can stall the kubelet's watch. The full wait outlasts the stall, but the kubelet then answers only in
-    /// its next status loop. So the silence counts from one loop after the loss.
+    /// That loss can stall the kubelet's watch. The full wait outlasts the stall, but the kubelet then answers only at
+    /// its next check of the Node (the status loop, every 10 s). So the silence counts from one loop after the loss.
     fn after_stalled_watch(&self, node: &Node, since: Moment) -> Silence {
         // A control plane node uses its own API server.
         let lost_at = self.echoes.api_server_lost_at();

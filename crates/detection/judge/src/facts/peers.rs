@@ -301,7 +301,8 @@ impl View<'_> {
             && self.votes(node, round, Findings::is_silence).len() >= needed
     }
 
-    /// Whether the stored rounds are all that a mark needs.
+    /// Whether two rounds of the current silence had enough witnesses, and the latest such round was sent with a
+    /// quorum.
     pub(crate) fn has_all_rounds(&self, node: &Node) -> bool {
         let mut full = current_rounds(node)
             .rev()

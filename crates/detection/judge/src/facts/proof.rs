@@ -36,7 +36,7 @@ impl View<'_> {
     pub(crate) fn needs_proof(&self, node: &Node) -> bool {
         let is_starting = node.requests.pod_since().is_some() && !self.api.leases_suffice();
         !node.seen.agentless
-            && (node.had_agent(self.now) || node.requests.is_bound() || is_starting)
+            && (node.had_agent(self.now) || node.requests.must_echo() || is_starting)
     }
 
     /// Returns the node's lack of proof of life; `None` if it has proof, or has no agent.
@@ -134,14 +134,15 @@ impl View<'_> {
         latest([passed_at, self.tls_proof_at(node)])
     }
 
-    /// An open port does not prove access to the API server, so without Leases it counts only for a
-    /// kubelet that is not bound to echo through its pod.
+    /// When the kubelet's port last answered over TLS, if that counts as proof of life. It does not show access to the
+    /// API server, so with slow Leases or none it counts only for a kubelet that need not echo through its pod.
     pub(crate) fn tls_proof_at(&self, node: &Node) -> Option<Moment> {
         let answered_at = node.suspicion.as_ref().and_then(Suspicion::tls_answered_at);
-        answered_at.filter(|_| self.api.leases_suffice() || !node.requests.is_bound())
+        answered_at.filter(|_| self.api.leases_suffice() || !node.requests.must_echo())
     }
 
-    /// The bad signs that point at the kubelet: since when each check has failed.
+    /// Since when each check of the kubelet has failed; `None` unless it fails. The proof check must stay first,
+    /// because `missing_proof_since` skips it.
     fn failed_checks(&self, node: &Node) -> [Option<Moment>; 5] {
         [
             // A proof check that has never passed cannot work on this node.

@@ -109,7 +109,7 @@ fn has_its_own_cause(view: &View<'_>, node: &Node, missing_proof: Option<Missing
         || (missing_proof.failed_at.is_none() && missing_proof.host_answers);
     let dead_port_since = node.suspicion.as_ref().and_then(Suspicion::dead_port_since);
     node.seen.hold
-        || (lacks_agent && !node.requests.is_bound())
+        || (lacks_agent && !node.requests.must_echo())
         || (dead_port_since.is_some() && !node.had_agent(view.now))
 }
 

@@ -134,7 +134,7 @@ fn an_agent_counts_as_stopped_for_50_s_after_it_was_gone_together_with_its_kubel
     let mut scene = Scene::new(|node| node.verify(90, &[REFUSAL; 2]));
     each_prevents(
         &scene,
-        |scene| scene.facts().has_agent_stopped,
+        |scene| scene.facts().has_recently_lost_agent_and_kubelet,
         &[
             |scene| scene.node.contact.hear(at(96)),
             |scene| scene.node.verify(99, &[TLS]),
@@ -143,6 +143,9 @@ fn an_agent_counts_as_stopped_for_50_s_after_it_was_gone_together_with_its_kubel
     scene.node.hear(at(100));
     for (lost_at, has_stopped) in [(51, true), (50, false)] {
         scene.node.lost_agent_and_kubelet_at = Some(at(lost_at));
-        assert_eq!(scene.facts().has_agent_stopped, has_stopped);
+        assert_eq!(
+            scene.facts().has_recently_lost_agent_and_kubelet,
+            has_stopped
+        );
     }
 }

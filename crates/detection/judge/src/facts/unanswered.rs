@@ -32,7 +32,7 @@ pub(crate) struct Unanswered {
     pub(crate) awaits_renewal: bool,
     /// This aggregator has heard the node, or sees most others. One that started in a partition has
     /// had no packet from live nodes either.
-    pub(crate) was_in_sight: bool,
+    pub(crate) has_heard_node_or_majority: bool,
 }
 
 /// What suggests that a kubelet's watch is stalled, so that it sees no request.
@@ -46,7 +46,7 @@ pub(crate) struct StallSigns {
     pub(crate) stalled_watches_are_likely: bool,
     /// An unreachable node has just echoed while this aggregator saw no majority.
     pub(crate) is_partitioned: bool,
-    /// It outlived an API server, and has not missed a default Lease's renewal.
+    /// Peers lost it after an API server was lost, and its Lease does not yet show whether it runs.
     pub(crate) watch_may_be_stalled: bool,
 }
 
@@ -56,7 +56,7 @@ pub(crate) struct NodeRequest {
     pub(crate) silence: Silence,
     /// The time that the slowest recent echo took by that route.
     pub(crate) slowest_echo: Duration,
-    /// When the latest control request was sent that shows that the route works.
+    /// When the latest request through a Node was sent whose echo is at least one status loop (11 s) old.
     pub(crate) worked_at: Moment,
 }
 
@@ -90,7 +90,8 @@ impl View<'_> {
             has_echoed_since_lost: node.suspected_at().is_some_and(echoed)
                 && self.silence_began(node).is_some_and(echoed),
             awaits_renewal: self.awaits_renewal(node),
-            was_in_sight: self.census.seen.alive as usize * 2 > self.world.nodes.len()
+            has_heard_node_or_majority: self.census.seen.alive as usize * 2
+                > self.world.nodes.len()
                 || node.contact.heard_at().is_some(),
         }
     }
@@ -116,6 +117,7 @@ impl View<'_> {
         since.map_or(Duration::ZERO, |at| self.echoes.worked_for(at))
     }
 
+    /// Adds to the silence of a request through the Node what other kubelets have shown about that route.
     pub(super) fn node_request(&self, silence: Silence) -> NodeRequest {
         NodeRequest {
             silence,

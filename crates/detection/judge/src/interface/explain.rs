@@ -42,7 +42,7 @@ pub struct Explanation {
     pub heartbeat: Option<Moment>,
     /// The agent's self-check state, if it has reported.
     pub self_report: Option<SelfReport>,
-    /// The times at which the node was marked in past incidents, oldest first.
+    /// One time per past incident, oldest first: when the Node was marked, or else when the mark of its pods ended.
     pub incidents: Vec<Moment>,
 }
 

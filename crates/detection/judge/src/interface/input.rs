@@ -212,10 +212,9 @@ pub enum Input {
         /// The share of nodes that it sees alive.
         seen: SeenShare,
     },
-    /// This process was paused: it was stopped, its machine was suspended, or it was starved of
-    /// CPU. Answers may have been lost to full socket buffers, so the pause must not count towards
-    /// earlier evidence. Open suspicions collect their evidence again, and no node is marked for its
-    /// [settling time](crate::Timing::settling).
+    /// This process was paused: it was stopped, its machine was suspended, or it was starved of CPU. Answers may have
+    /// been lost to full socket buffers, so the pause must not count towards earlier evidence. The judge verifies each
+    /// suspected node again, and no node is marked for its [settling time](crate::Timing::settling).
     ///
     /// Send this before any other input after a late wake-up; sending it twice for one pause is
     /// harmless. The judge also detects a pause itself when it is called more than

@@ -34,7 +34,7 @@ impl Judge {
             return;
         }
         self.stats.decisions_written = decision_id;
-        self.census.unknown += 1;
+        self.census.marked += 1;
         let node = &mut self.world.nodes[slot];
         if node.marks.pods().is_none() {
             self.breakers.pools.add_mark(node);

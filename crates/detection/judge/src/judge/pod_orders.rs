@@ -95,7 +95,7 @@ impl Judge {
         }
     }
 
-    /// Sends the open suspicions, if pods under a Ready Node may be written.
+    /// Sends the names of the suspected and failed nodes, if pods under a Ready Node may be written.
     pub(super) fn report_suspects(&mut self) {
         use PodOrder::{Leave, MarkAll, MarkReplicas, Restore};
         let is_writing = |node: &Node| matches!(node.pod_order, MarkReplicas | MarkAll | Restore);

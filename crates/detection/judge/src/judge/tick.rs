@@ -86,15 +86,15 @@ impl Judge {
     /// Opens a suspicion for each agent that has not been heard recently. It may have failed while no
     /// aggregator ran, or together with all its observers. Its silence counts from now.
     ///
-    /// A node whose agent never joined has a suspicion only while its kubelet does not echo, or is not bound
-    /// to, to see whether its host answers.
+    /// A node whose agent never joined is suspected only while its kubelet does not echo, or is not bound to, to see
+    /// whether its host answers.
     fn suspect_unheard(&mut self) {
         let (now, view) = (self.now, self.view());
         let is_late = |node: &Node| {
             let watched_since = view.counts_from(node, Awaited::Proof);
             if node.had_agent(now) {
                 now.since(node.contact.heard_at().at_least(watched_since)) > HEARD_WITHIN
-            } else if node.requests.is_bound() {
+            } else if node.requests.must_echo() {
                 let asked_at = node.requests.open_since();
                 asked_at.is_some_and(|at| now.since(at) > ECHO_WITHIN)
             } else {
@@ -324,7 +324,7 @@ impl Judge {
     }
 }
 
-/// Whether the node's agent should be running, and has no suspicion yet.
+/// Whether the node's agent should be running, and the node is not suspected yet.
 fn is_unsuspected(node: &Node) -> bool {
     node.suspicion.is_none() && !node.contact.has_left()
 }
@@ -340,7 +340,7 @@ struct ZoneFailure {
 fn next_deadline(view: &View<'_>) -> Moment {
     let now = view.now;
     let mut next = now + TICK_IDLE;
-    // The next round of a suspicion that is not verified stays overdue.
+    // The next round of a suspicion that this aggregator does not verify stays overdue.
     let is_verified = |suspicion: &&Suspicion| view.verifies(suspicion);
     for node in view.world.nodes.values() {
         if is_urgent(node, now) {
@@ -357,7 +357,7 @@ fn next_deadline(view: &View<'_>) -> Moment {
     next
 }
 
-/// Whether the node's suspicion may reach its failure threshold, or its replicas be restored, at any moment.
+/// Whether the node may reach its failure threshold, or its replicas be restored, at any moment.
 fn is_urgent(node: &Node, now: Moment) -> bool {
     let suspicion = node.suspicion.as_ref();
     let fast =

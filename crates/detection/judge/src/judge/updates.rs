@@ -190,7 +190,7 @@ impl Judge {
             // An echo that waited for its own node or an image pull says nothing about the API server.
             let was_bound = node
                 .requests
-                .bound_since()
+                .must_echo_since()
                 .is_some_and(|since| since <= echo.asked_at);
             let hung_at = self.world.hang_marks.get(&node.seen.key).copied();
             let was_down = node.was_down_since(echo.asked_at) || hung_at.is_after(echo.asked_at);
@@ -241,8 +241,8 @@ impl Judge {
         }
     }
 
-    /// A new leader waits its settling time before its first write, and restarts the suspicions that
-    /// it did not verify as a follower.
+    /// A new leader waits its settling time before its first write, and restarts the verification of the suspected
+    /// nodes that it did not verify as a follower.
     pub(super) fn on_leadership(&mut self, leads: bool) {
         if !self.leadership.set_leader(self.now, leads) {
             return;

@@ -150,7 +150,7 @@ fn shared_cause(facts: &Facts, limits: &Limits, mark: Ruling) -> bool {
     let may_serve = match mark.verdict {
         Verdict::ApiCutOff => true,
         Verdict::KubeletDown => {
-            !facts.has_agent_stopped
+            !facts.has_recently_lost_agent_and_kubelet
                 && (facts.kubelet.has_host_lost_api || limits.have_most_kubelets_failed)
         }
         _ => mark.rule == Rule::NoPacketAndNoRequest,

@@ -96,7 +96,7 @@ impl Unanswered {
                 has_ended(self.trusted_with_sample, wait) && !self.awaits_renewal
             }
             Wait::Breaker => has_ended(self.trusted, wait),
-            Wait::NoWitness => self.was_in_sight && has_ended(self.trusted, wait),
+            Wait::NoWitness => self.has_heard_node_or_majority && has_ended(self.trusted, wait),
             Wait::Full | Wait::ApiLoss | Wait::StalledWatch => false,
         }
     }

@@ -97,7 +97,7 @@ fn a_request_that_may_still_fail_is_not_taken_as_accepted() {
 fn an_observed_generation_from_the_future_is_no_echo() {
     let mut track = EchoTrack::default();
     track.update(at(0), agent_pod(3, 5));
-    assert!(!track.is_bound());
+    assert!(!track.must_echo());
     for generation in 4..=6 {
         assert!(
             track
@@ -105,6 +105,6 @@ fn an_observed_generation_from_the_future_is_no_echo() {
                 .is_none()
         );
     }
-    assert!(track.is_bound());
+    assert!(track.must_echo());
     assert_eq!(track.open_since(), Some(at(6)));
 }

@@ -310,7 +310,8 @@ impl Marks {
         self.pods.is_some() || self.write.is_some_and(|write| write.state != Shown)
     }
 
-    /// When the node was marked in past incidents, oldest first; at most [`INCIDENTS_KEPT`].
+    /// One time per past incident, oldest first: when the Node was marked, or else when the mark of its pods ended. At
+    /// most [`INCIDENTS_KEPT`].
     pub(crate) fn incidents(&self) -> &[Moment] {
         &self.incidents
     }

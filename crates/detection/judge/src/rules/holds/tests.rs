@@ -226,7 +226,7 @@ fn a_shared_cause_holds_only_nodes_whose_pods_may_still_serve() {
         ],
     );
     due.limits.have_most_kubelets_failed = true;
-    due.facts.has_agent_stopped = true;
+    due.facts.has_recently_lost_agent_and_kubelet = true;
     assert!(!due.is_held(), "its containers have probably stopped too");
 }
 
