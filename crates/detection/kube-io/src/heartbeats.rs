@@ -17,7 +17,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use self::gate::Gate;
-pub use self::gate::HeartbeatRequests;
 pub(crate) use self::node::Router;
 pub use self::node::{NODE_FIELD_MANAGER, node_request_patch};
 pub(crate) use self::requester::RequestQueue;

@@ -52,7 +52,6 @@ pub use election::{ElectionConfig, Leadership, PAUSE_ANNOTATION, pause_annotatio
 pub use election::{Timing, pause_parts, pause_value, run_for_leader};
 #[cfg(feature = "test-hooks")]
 pub use fuzzing::answer as fuzz_answer;
-pub use heartbeats::HeartbeatRequests;
 pub use heartbeats::{
     AGENTS as AGENT_SELECTOR, HEARTBEAT_TOLERATION, NODE_FIELD_MANAGER,
     QUEUED_MAX as REQUESTS_QUEUED_MAX, REQUESTS_AT_ONCE, node_request_patch, request_patch,
@@ -71,6 +70,7 @@ pub use swimlet_kube_logic::Deadlines;
 pub use swimlet_kube_logic::{Cost, Detection, MarkReason, NODES_AT_ONCE, PodChange, Refusal};
 pub use swimlet_protocol::Backoff;
 pub use tasks::KubeClientStats;
+pub use tasks::config::HeartbeatRequests;
 pub use tasks::{KubeClient, KubeClientConfig, KubeClientError, KubeClientHandle, Readiness};
 pub use watches::nodes::{Presence, PresenceCallback};
 pub use watches::regime::RegimeReport;

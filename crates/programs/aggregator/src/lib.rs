@@ -16,6 +16,7 @@ mod explain;
 mod history;
 mod http;
 mod incident_report;
+mod incident_task;
 mod incidents;
 mod judge_task;
 mod live;
@@ -202,8 +203,8 @@ fn record_incidents(
     client: &kube::Client,
     namespace: &str,
     tasks: &mut Tasks,
-) -> Arc<incidents::Task> {
-    let task = Arc::new(incidents::Task {
+) -> Arc<incident_task::Task> {
+    let task = Arc::new(incident_task::Task {
         recorder: Arc::clone(&sources.recorder),
         clock: sources.member.clock(),
         kube: sources.kube.clone(),

@@ -1,52 +1,12 @@
 //! Which nodes get heartbeat requests, by the setting and each node's mode.
 
-use std::str::FromStr;
 use std::sync::Arc;
 
 use swimlet_protocol::NodeName;
 
 use crate::Mode;
+use crate::tasks::config::HeartbeatRequests;
 use crate::watches::store::NodeStore;
-
-/// When the leader sends heartbeat requests.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HeartbeatRequests {
-    /// Only to nodes in enforce mode.
-    Auto,
-    /// In observe mode too, so that it reports what enforce mode would do.
-    Always,
-    /// In neither mode.
-    Never,
-}
-
-/// The error for an unknown [`HeartbeatRequests`] value.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("invalid value {0:?}; use auto, always or never")]
-pub struct HeartbeatRequestsError(String);
-
-impl HeartbeatRequests {
-    /// Returns whether requests are sent in `mode`.
-    #[must_use]
-    pub const fn is_on(self, mode: Mode) -> bool {
-        matches!(
-            (self, mode),
-            (Self::Always, _) | (Self::Auto, Mode::Enforce)
-        )
-    }
-}
-
-impl FromStr for HeartbeatRequests {
-    type Err = HeartbeatRequestsError;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        match text {
-            "auto" => Ok(Self::Auto),
-            "always" => Ok(Self::Always),
-            "never" => Ok(Self::Never),
-            other => Err(HeartbeatRequestsError(other.chars().take(64).collect())),
-        }
-    }
-}
 
 /// The setting, applied to the modes in the Node store.
 #[derive(Clone)]

@@ -1,5 +1,6 @@
 //! The configuration of the Kubernetes client tasks.
 
+use std::str::FromStr;
 use std::time::Duration;
 
 use swimlet_judge::{DEFAULT_NODE_MARK_DELAY, Profile};
@@ -7,7 +8,6 @@ use swimlet_protocol::ClusterId;
 
 use crate::Mode;
 use crate::election::ElectionConfig;
-use crate::heartbeats::HeartbeatRequests;
 use crate::objects::pod_selectors::PodSelectors;
 
 /// The configuration of the Kubernetes client tasks.
@@ -57,6 +57,46 @@ impl KubeClientConfig {
             election,
             ca: None,
             seed,
+        }
+    }
+}
+
+/// When the leader sends heartbeat requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HeartbeatRequests {
+    /// Only to nodes in enforce mode.
+    Auto,
+    /// In observe mode too, so that it reports what enforce mode would do.
+    Always,
+    /// In neither mode.
+    Never,
+}
+
+/// The error for an unknown [`HeartbeatRequests`] value.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("invalid value {0:?}; use auto, always or never")]
+pub struct HeartbeatRequestsError(String);
+
+impl HeartbeatRequests {
+    /// Returns whether requests are sent in `mode`.
+    #[must_use]
+    pub const fn is_on(self, mode: Mode) -> bool {
+        matches!(
+            (self, mode),
+            (Self::Always, _) | (Self::Auto, Mode::Enforce)
+        )
+    }
+}
+
+impl FromStr for HeartbeatRequests {
+    type Err = HeartbeatRequestsError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text {
+            "auto" => Ok(Self::Auto),
+            "always" => Ok(Self::Always),
+            "never" => Ok(Self::Never),
+            other => Err(HeartbeatRequestsError(other.chars().take(64).collect())),
         }
     }
 }

@@ -40,7 +40,7 @@ const FLAPS_WITHIN_MS: u64 = 30 * 60_000;
 
 /// What the metrics count. A leader counts it only as it stores it, so that its successor does not count it again.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum News {
+pub(crate) enum News {
     /// The verdict and the time of an incident's first mark.
     Detected(String, Duration),
     BriefMark,
@@ -90,7 +90,7 @@ pub(crate) struct Recorder {
 
 impl Recorder {
     /// Returns the nodes for the next report.
-    pub(super) fn nodes_to_sample(&mut self) -> Vec<NodeRef> {
+    pub(crate) fn nodes_to_sample(&mut self) -> Vec<NodeRef> {
         let count = self.open.len().min(SAMPLES_MAX);
         self.sample_turn = (self.sample_turn + count) % self.open.len().max(1);
         let nodes = self.open.keys().cycle().skip(self.sample_turn);
@@ -98,7 +98,7 @@ impl Recorder {
     }
 
     /// `wall_ms` is Unix time. It dates incidents, and measures them only across a gap.
-    pub(super) fn handle_report(&mut self, now: Moment, wall_ms: u64, report: Report) {
+    pub(crate) fn handle_report(&mut self, now: Moment, wall_ms: u64, report: Report) {
         let watched_until_ms = replace(&mut self.record.until_ms, wall_ms);
         let elapsed = self.elapsed(now);
         self.reported_at = Some(now);
@@ -218,18 +218,18 @@ impl Recorder {
         }
     }
 
-    pub(super) fn lease_to_read(&mut self, now: Moment) -> Option<NodeRef> {
+    pub(crate) fn lease_to_read(&mut self, now: Moment) -> Option<NodeRef> {
         let mut undecided = self.open.iter().filter(|(_, track)| track.needs_lease(now));
         self.lease_turn = (self.lease_turn + 1).checked_rem(undecided.clone().count())?;
         undecided.nth(self.lease_turn).map(|(node, _)| node.clone())
     }
 
-    pub(super) fn handle_lease(&mut self, now: Moment, node: &NodeRef, renewal: i64) {
+    pub(crate) fn handle_lease(&mut self, now: Moment, node: &NodeRef, renewal: i64) {
         self.update(node, |track| track.handle_lease(now, renewal));
     }
 
     /// Returns the failures whose cost has been due for longest, and all nodes that are away.
-    pub(super) fn costs_to_read(
+    pub(crate) fn costs_to_read(
         &self,
         now: Moment,
         most: usize,
@@ -252,7 +252,7 @@ impl Recorder {
     }
 
     /// `read` is `None` after an error. All repeated reads together are limited to about one a second.
-    pub(super) fn handle_cost(&mut self, now: Moment, node: &NodeRef, read: Option<Cost>) {
+    pub(crate) fn handle_cost(&mut self, now: Moment, node: &NodeRef, read: Option<Cost>) {
         let repeated = self.open.values().filter(|it| it.cost.read_at.is_some());
         let again_at = now + READ_AGAIN_AFTER.max(Duration::from_secs(repeated.count() as u64));
         self.update(node, |track| track.handle_cost(read.as_ref(), again_at));
@@ -260,7 +260,7 @@ impl Recorder {
 
     /// Whether to read the stored record, call [`Self::handle_stored`], write its result, and call
     /// [`Self::handle_synced`].
-    pub(super) fn sync_is_due(&self, now: Moment) -> bool {
+    pub(crate) fn sync_is_due(&self, now: Moment) -> bool {
         let interval = SYNC_INTERVAL.max(self.retry_after);
         let is_past = |at: Option<Moment>| at.is_none_or(|at| now.since(at) >= interval);
         // A leader may fail just after another node, and its successor knows only what is stored.
@@ -269,7 +269,7 @@ impl Recorder {
     }
 
     /// Returns whether to sync once more before the process exits.
-    pub(super) fn handle_shutdown(&mut self, now: Moment) -> bool {
+    pub(crate) fn handle_shutdown(&mut self, now: Moment) -> bool {
         self.has_changed = true;
         self.is_current(now)
     }
@@ -301,7 +301,7 @@ impl Recorder {
         Some(record)
     }
 
-    pub(super) fn handle_synced(&mut self, now: Moment, result: Result<(), String>) {
+    pub(crate) fn handle_synced(&mut self, now: Moment, result: Result<(), String>) {
         self.synced_at = Some(now);
         if result.is_ok() {
             self.count_sent_news();
@@ -324,7 +324,7 @@ impl Recorder {
     }
 
     /// Returns what the metrics are to count. Call it after each [`Self::handle_synced`].
-    pub(super) fn take_news(&mut self) -> Vec<News> {
+    pub(crate) fn take_news(&mut self) -> Vec<News> {
         take(&mut self.counted)
     }
 

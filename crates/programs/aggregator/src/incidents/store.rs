@@ -5,6 +5,7 @@
 //! record too, and the leader then restores it from memory.
 
 use std::sync::Mutex;
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
@@ -14,7 +15,10 @@ use swimlet_api::v1::history::{CONFIG_MAP, History, KEY};
 use swimlet_kube_io::timed;
 use swimlet_protocol::{Moment, lock};
 
-use super::{Recorder, TIMEOUT};
+use super::Recorder;
+
+/// The limit for each call to the API server.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 
 const SETTINGS: &str = "swimlet";
 
@@ -35,7 +39,7 @@ impl Store {
 
     /// Reads the record, and writes it if that is due. A write carries the resourceVersion of its read,
     /// so a former leader overwrites nothing.
-    pub(super) async fn sync(
+    pub(crate) async fn sync(
         &mut self,
         recorder: &Mutex<Recorder>,
         now: Moment,

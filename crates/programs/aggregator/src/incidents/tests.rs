@@ -6,16 +6,19 @@ mod stored;
 mod told;
 
 use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::time::Duration;
 
 use swimlet_api::v1::history::{History, Incident, Outcome, Totals};
 use swimlet_judge::{Cause, NodeRef, RequestStatus, Verdict, WriteOutcome};
 use swimlet_kube_io::{Cost, MarkReason, PodChange};
-use swimlet_protocol::NodeName;
+use swimlet_protocol::{Moment, NodeName, lock};
 
 use super::recorder::SAMPLES_MAX;
 use super::retention::{DAYS_MAX, GROUP_MAX, INCIDENTS_MAX, fold, today};
 use super::*;
 use crate::incident_report::{Mark, Marker, Onset, Report, Sample};
+use crate::incident_task::COSTS_PER_TICK;
 
 const HOUR_MS: u64 = 3_600_000;
 const OBSERVED: Marker = Marker::Swimlet(Verdict::Unreachable, WriteOutcome::WouldWrite);

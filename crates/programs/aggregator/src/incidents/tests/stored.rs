@@ -1,9 +1,11 @@
 //! The record's ConfigMap on the fake API server, which has no garbage collector.
 
 use k8s_openapi::api::core::v1::ConfigMap;
-use kube::api::{DeleteParams, PostParams};
+use kube::api::{Api, DeleteParams, PostParams};
 use serde_json::{Value, from_value, json};
+use swimlet_api::v1::history::CONFIG_MAP;
 use swimlet_fake_api::{FakeApi, Options};
+use swimlet_process::catalogue;
 
 use super::*;
 
