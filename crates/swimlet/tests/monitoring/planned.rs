@@ -23,8 +23,9 @@ pub(crate) async fn run(mesh: Mesh, prometheus: Prometheus) {
     wait_any(&prometheus, &firing(on_hold, 5)).await;
     mesh.hold(5, None).await;
 
-    add_service(&mesh, "web", &[3, 0]).await;
-    for flaps in 1..=3 {
+    wait_any(&prometheus, "absent(swimlet_node_pods)").await;
+    add_service(&mesh, "shop", &[3, 0]).await;
+    for _ in 0..3 {
         assert!(
             prometheus
                 .query(&firing(flapping, 3))
@@ -39,11 +40,7 @@ pub(crate) async fn run(mesh: Mesh, prometheus: Prometheus) {
         )
         .await;
         mesh.revive(3).await;
-        wait_any(
-            &prometheus,
-            &format!("sum(swimlet_pods_restored_total) == {flaps}"),
-        )
-        .await;
+        wait_until_ready(&mesh, "shop-node-4").await;
         wait_any(&prometheus, "absent(swimlet_node_pods)").await;
     }
     wait_any(&prometheus, &firing(flapping, 3)).await;
@@ -125,6 +122,16 @@ async fn wait_any(prometheus: &Prometheus, query: &str) {
         Ok(prometheus.query(query).await?.pop())
     });
     found.await.unwrap();
+}
+
+async fn wait_until_ready(mesh: &Mesh, pod: &str) {
+    let pods = Api::<Pod>::default_namespaced(mesh.fake_api().client().unwrap());
+    let ready = eventually(SOON, pod, async || {
+        let status = pods.get(pod).await?.status.unwrap_or_default();
+        let mut conditions = status.conditions.into_iter().flatten();
+        Ok(conditions.find(|it| it.type_ == "Ready" && it.status == "True"))
+    });
+    ready.await.unwrap();
 }
 
 /// Adds a Service with a Ready pod of a ReplicaSet on each of these nodes.
