@@ -406,6 +406,7 @@ impl Node {
 
     /// Whether its host is back, and its kubelet is late in reverting the Node's mark. Only a default Lease then
     /// shows whether that kubelet runs at all.
+    /// The leader then reads that Lease again, although the node is marked.
     pub(crate) fn owes_revert(&self, now: Moment) -> bool {
         self.has_own_unknown()
             && self.heartbeats.renews_within(RENEWAL_SEEN_WITHIN)

@@ -233,6 +233,7 @@ impl Suspicion {
     }
 
     /// Adds a round. `full` says whether the round that it evicts, if any, was full.
+    /// A round is full if enough witnesses have found the node silent in it.
     pub(crate) fn open_round(&mut self, round: Round, full: bool, interval: Duration) {
         self.next_round_at = round.asked_at + interval;
         if self.rounds.len() >= ROUNDS_KEPT {

@@ -116,6 +116,7 @@ impl Heard {
 
     /// Of the nodes that existed at `began`, returns how many were alive after `since`, and the
     /// total.
+    /// The quorum check uses this to tell a failed node from a partition of this aggregator.
     fn after(&self, began: Moment, since: Moment) -> (usize, usize) {
         let newer = self.alive_since.after(began);
         let heard = self.proven.after(since);
