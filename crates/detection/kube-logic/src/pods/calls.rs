@@ -112,7 +112,7 @@ pub struct PodSource {
     pub owner: String,
     /// When its kubelet last found it to become ready, in RFC 3339. `minReadySeconds` counts from then.
     pub ready_since: Option<String>,
-    /// Whether its kubelet last found it ready, whoever has marked it since.
+    /// Whether its kubelet last found it ready, even if it has been marked since.
     pub was_serving: bool,
     /// When its kubelet began to end it, as in a graceful node shutdown. Unix time in seconds, by the node's clock.
     pub ended_at: Option<i64>,

@@ -42,7 +42,7 @@ fn a_pause_and_a_hold_keep_their_reasons_after_their_end_and_a_handover() {
     );
 }
 
-/// An idle record is written only once an hour, so its end does not date the gap.
+/// The leader stores an idle record only once an hour, so its end does not date the gap.
 #[test]
 fn a_stall_and_a_failed_leader_are_gaps_of_their_true_length() {
     let mut world = World::new();
