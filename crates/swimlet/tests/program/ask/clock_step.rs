@@ -70,7 +70,7 @@ async fn status_reports_an_expired_certificate_and_the_mesh_forms_once_the_clock
     std::fs::remove_file(late).unwrap();
     let stepped = Instant::now();
     place.until("one mesh", |place| {
-        let page = words(&place.ask(&["status"]));
+        let page = words(&place.ask(&["status", "--verbose"]));
         page.contains("State Working") && page.contains("other aggregators: 1 alive")
     });
     eprintln!("the mesh formed {:.1?} after the step", stepped.elapsed());
