@@ -147,12 +147,18 @@ impl Breakers {
                 notices.push(Notice::BrakeOff { breaker });
             }
         }
-        self.attribute(now, census, nodes);
         notices
     }
 
-    /// Finds the tripped breakers that planned work does not explain. That changes no decision.
-    fn attribute(&mut self, now: Moment, census: &Census, nodes: &Nodes) {
+    /// Finds the tripped breakers that planned work does not explain. That changes no decision, but only those
+    /// page. `own_host` is the node on which this aggregator runs.
+    pub(crate) fn attribute(
+        &mut self,
+        now: Moment,
+        census: &Census,
+        nodes: &Nodes,
+        own_host: Option<&Node>,
+    ) {
         let before = std::mem::take(&mut self.unplanned);
         if self.tripped.is_empty() {
             return;
@@ -162,8 +168,13 @@ impl Breakers {
             (node.last().verdict, node.last().rule) == (Verdict::Withheld, Rule::PoolLimit)
                 && !node.is_excused()
         };
+        // Then this aggregator is on the side of a partition that an operator expects to lose.
+        let is_among_planned = || {
+            let mut seen = nodes.values().filter(|node| node.is_alive(now));
+            own_host.is_some_and(Node::is_excused) && seen.all(Node::is_excused)
+        };
         let is_unplanned = |breaker: &Breaker| match breaker {
-            Breaker::Quorum => rest.seen.of > 0 && !rest.seen.is_majority(),
+            Breaker::Quorum => rest.seen.of > 0 && !rest.seen.is_majority() && !is_among_planned(),
             Breaker::PoolLimit => nodes.values().any(is_limited),
             Breaker::ZoneConfirmation => {
                 before.contains(breaker) || rest.is_confirmed_mass_failure()

@@ -307,6 +307,9 @@ impl Judge {
         let notices = self
             .breakers
             .take_notices(now, warmed_up, &self.census, &self.world.nodes);
+        let own_host = self.world.host_node(self.config.me);
+        self.breakers
+            .attribute(now, &self.census, &self.world.nodes, own_host);
         self.announce(notices);
         let is_leader = self.leadership.is_leader();
         if self.api.take_unsafe_leases_warning(is_leader) {

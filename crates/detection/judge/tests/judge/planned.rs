@@ -82,6 +82,34 @@ fn a_breaker_is_planned_unless_the_other_failures_would_trip_it() {
 }
 
 #[test]
+fn an_aggregator_that_is_cut_off_with_only_planned_nodes_has_a_planned_breaker() {
+    for (cordoned, is_planned) in [
+        (&["n1", "n2"][..], true),
+        (&["n1"], false),
+        (&["n2"], false),
+    ] {
+        let mut cluster = FakeCluster::empty(Profile::Default);
+        (0..12).for_each(|n| cluster.add(&format!("n{n}"), "a"));
+        (cluster.aggregators).insert("agg-0".to_owned(), Some("n1".to_owned()));
+        cluster.warm_up();
+        for name in cordoned {
+            prepare(&mut cluster, name, |host| host.cordoned = true);
+        }
+        cluster.run(secs(2));
+        for (name, host) in &mut cluster.hosts {
+            host.side = u8::from(name != "n1" && name != "n2");
+        }
+        cluster.run(secs(60));
+        assert!(cluster.breakers().quorum);
+        assert_eq!(
+            cluster.judge.is_planned(Breaker::Quorum),
+            is_planned,
+            "{cordoned:?}"
+        );
+    }
+}
+
+#[test]
 fn agents_that_leave_with_their_drained_nodes_are_no_uninstall() {
     for is_cordoned in [true, false] {
         let (mut cluster, names) = (healthy(), Vec::from_iter((3..11).map(|n| format!("n{n}"))));
