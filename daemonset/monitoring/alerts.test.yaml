@@ -1598,7 +1598,7 @@ tests:
     input_series:
       - series: swimlet_fencer_leader{cluster="east",instance="f"}
         values: "1x120"
-      - series: swimlet_fence_findings{cluster="east",instance="f",affected_node="n4",finding="stalled"}
+      - series: swimlet_fence_findings{cluster="east",instance="f",affected_node="n4",finding="stalled",planned="false"}
         values: "_x4 1x20"
     alert_rule_test:
       - eval_time: 5m
@@ -1646,21 +1646,21 @@ tests:
       - eval_time: 5m
         alertname: SwimletFenceStalled
         exp_alerts: []
-  - name: "SwimletFenceStalled: a planned node and a node on hold, through a change of leader"
+  - name: "SwimletFenceStalled: planned nodes, through a change of the leading fencer"
     interval: 30s
     input_series:
       - series: swimlet_fencer_leader{cluster="east",instance="f"}
-        values: "1x20"
-      - series: swimlet_fence_findings{cluster="east",instance="f",affected_node="n1",finding="stalled"}
-        values: "1x20"
-      - series: swimlet_fence_findings{cluster="east",instance="f",affected_node="n2",finding="stalled"}
-        values: "1x20"
-      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n1",verdict="Unreachable",cause="silent",marked="node",planned="true",held="false",alone="true"}
-        values: "0x7 stale"
-      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="b",affected_node="n1",verdict="Unreachable",cause="silent",marked="node",planned="true",held="false",alone="true"}
-        values: "_x11 0x9"
-      - series: swimlet_node_down_start_time_seconds{cluster="east",instance="a",affected_node="n2",verdict="Unreachable",cause="silent",marked="node",planned="false",held="true",alone="true"}
-        values: "0x20"
+        values: "1x7 stale"
+      - series: swimlet_fence_findings{cluster="east",instance="f",affected_node="n1",finding="stalled",planned="true"}
+        values: "1x7 stale"
+      - series: swimlet_fencer_leader{cluster="east",instance="g"}
+        values: "0x7 1x12"
+      - series: swimlet_fence_findings{cluster="east",instance="g",affected_node="n1",finding="stalled",planned="false"}
+        values: "1x8 stale"
+      - series: swimlet_fence_findings{cluster="east",instance="g",affected_node="n1",finding="stalled",planned="true"}
+        values: "_x9 1x11"
+      - series: swimlet_fence_findings{cluster="east",instance="g",affected_node="n2",finding="releasing",planned="true"}
+        values: "_x9 1x11"
     alert_rule_test:
       - eval_time: 5m
         alertname: SwimletFenceStalled

@@ -4,7 +4,7 @@
 # - A missed failure, a false positive and a mass failure are critical. An outage of swimlet itself is critical
 #   only where Kubernetes leaves detection to it (`swimlet_backstop`). No text may assume that Kubernetes detects failures.
 # - Planned work (docs/operate/alerts.md#planned-work) fires no critical alert, except SwimletLastEndpointLost.
-#   Aggregators of 0.6.0 lack the label `held` and `swimlet_brake_planned`, hence `held!="true"` and `unless`.
+#   0.6.0 lacks `swimlet_brake_planned`, the label `held` and the fencer's label `planned`, hence `unless` and `!="true"`.
 # - An alert about a node names it in the label `affected_node`, because `node` is that of the scraped pod. Thus `for`
 #   applies to each node, and a rolling upgrade or reboot fires nothing.
 # - An alert ends within five minutes of its cause, so a longer range needs a second condition.
@@ -315,19 +315,19 @@ groups:
           summary: "The revision of etcd went back, so kubelets may not revert a mark"
           description: "etcd was probably restored without a revision bump. Pause swimlet. Restart any API server that ran through the restore. Bump the revision, or restart every kubelet and then the aggregators. Then resume."
           runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletetcdrolledback"
-      # A release whose writes keep failing counts as stalled only after two minutes. `for` outlasts a change of the
-      # leading aggregator, during which no node is known to be planned.
+      # A release whose writes keep failing counts as stalled only after two minutes. `for` outlasts the first query of a
+      # new fencer, before which it knows of no planned node.
       - alert: SwimletFenceStalled
         expr: |-
           max by (cluster, affected_node) (
             (
-              swimlet_fence_findings{finding="stalled"}
-              or (swimlet_fence_findings{finding="releasing"} and swimlet_fence_findings{finding="releasing"} offset 2m)
+              swimlet_fence_findings{finding="stalled",planned!="true"}
+              or (
+                swimlet_fence_findings{finding="releasing",planned!="true"}
+                and swimlet_fence_findings{finding="releasing"} offset 2m
+              )
             )
             and on (cluster, instance) swimlet_fencer_leader == 1
-          )
-          unless on (cluster, affected_node) (
-            swimlet_node_down_start_time_seconds{planned="true"} or swimlet_node_down_start_time_seconds{held="true"}
           )
         for: 2m
         labels:

@@ -283,13 +283,13 @@ spec:
           expr: |-
             max by (cluster, affected_node) (
               (
-                swimlet_fence_findings{finding="stalled"}
-                or (swimlet_fence_findings{finding="releasing"} and swimlet_fence_findings{finding="releasing"} offset 2m)
+                swimlet_fence_findings{finding="stalled",planned!="true"}
+                or (
+                  swimlet_fence_findings{finding="releasing",planned!="true"}
+                  and swimlet_fence_findings{finding="releasing"} offset 2m
+                )
               )
               and on (cluster, instance) swimlet_fencer_leader == 1
-            )
-            unless on (cluster, affected_node) (
-              swimlet_node_down_start_time_seconds{planned="true"} or swimlet_node_down_start_time_seconds{held="true"}
             )
           for: 2m
           labels:

@@ -69,6 +69,7 @@ pub(super) fn report(accounts: Accounts<'_>, history: &History, name: &NodeName)
             .into_iter()
             .chain(delay_flag(judge, &explanation.seen.node))
             .collect(),
+        planned: explanation.seen.hold || accounts.of(&explanation.standing).account.plan.is_some(),
         past,
         standing: Some(standing(accounts, explanation.standing)),
         ..v1::NodeReport::default()

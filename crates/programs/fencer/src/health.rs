@@ -115,6 +115,7 @@ async fn refresh_gauges(context: &Context) -> Result<(), Fault> {
         .filter_map(|node| node.uid())
         .collect();
     lock(&context.in_service_reads).retain(&uids);
+    lock(&context.planned_nodes).retain(&uids);
     let with_uid = |node_fence: &NodeFence| {
         Some((node_fence.spec.node_uid.clone(), status::fence(node_fence)?))
     };
@@ -123,7 +124,7 @@ async fn refresh_gauges(context: &Context) -> Result<(), Fault> {
     let stalled = fences.iter().filter(|fence| status::is_stalled(fence));
     let stalled = stalled.filter(|fence| is_enforced(context, fence, &policies));
     metrics::gauge!(STALLED).set(stalled.clone().count() as f64);
-    export_findings(stalled, &fences, &policies);
+    export_findings(stalled, &fences, &policies, &lock(&context.planned_nodes));
     let mut fences: Vec<_> = fences.iter().filter_map(status::fence).collect();
     fences.retain(|fence| fence.reason != Reason::NothingToRelease);
     let blocked = (fences.iter()).filter(|fence| fence.reason == Reason::OthersUnhealthy);
@@ -145,16 +146,25 @@ fn export_findings<'a>(
     stalled: impl Iterator<Item = &'a NodeFence>,
     fences: &'a [NodeFence],
     policies: &'a [NodeLivenessPolicy],
+    planned_nodes: &leader::PlannedNodes,
 ) {
-    let name = |node_fence: &'a NodeFence| node_fence.metadata.name.as_deref().unwrap_or_default();
-    let mut findings = Vec::from_iter(stalled.map(|node_fence| (name(node_fence), "stalled")));
+    let series = |node_fence: &'a NodeFence, finding| {
+        let name = node_fence.metadata.name.as_deref().unwrap_or_default();
+        let is_planned = planned_nodes.contains(&node_fence.spec.node_uid);
+        (
+            name,
+            [finding, if is_planned { "true" } else { "false" }],
+            1.0,
+        )
+    };
+    let mut findings = Vec::from_iter(stalled.map(|node_fence| series(node_fence, "stalled")));
     for node_fence in fences {
         let fence = status::fence(node_fence);
         let Some(fence) = fence.filter(|fence| fence.reason != Reason::NothingToRelease) else {
             continue;
         };
         if fence.reason == Reason::OthersUnhealthy {
-            findings.push((name(node_fence), "repair_blocked"));
+            findings.push(series(node_fence, "repair_blocked"));
         }
         let progress = match fence.phase {
             Phase::Pending | Phase::Admitted | Phase::PoweringOff => "waiting",
@@ -162,15 +172,12 @@ fn export_findings<'a>(
             Phase::Released | Phase::Returning => "fenced",
             _ => continue,
         };
-        findings.push((name(node_fence), progress));
+        findings.push(series(node_fence, progress));
     }
     let problems = (policies.iter().filter_map(last_check)).flat_map(|check| &check.problems);
-    findings.extend(problems.map(|problem| (problem.node.as_str(), "device_failing")));
-    let series = findings.into_iter();
-    replace_node_series(
-        FINDINGS,
-        series.map(|(node, finding)| (node, [finding], 1.0)),
-    );
+    findings
+        .extend(problems.map(|problem| (problem.node.as_str(), ["device_failing", "false"], 1.0)));
+    replace_node_series(FINDINGS, findings);
 }
 
 /// Checks the devices of each policy that is due, and stores the results. Followers do nothing.

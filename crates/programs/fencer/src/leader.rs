@@ -7,6 +7,7 @@
 
 pub(crate) mod delays;
 mod diagnosis;
+mod planned_nodes;
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -30,7 +31,8 @@ use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use self::diagnosis::Diagnosis;
-use crate::{CALL_TIMEOUT, Context};
+pub(crate) use self::planned_nodes::PlannedNodes;
+use crate::{CALL_TIMEOUT, Context, lock};
 
 const AGGREGATOR_SELECTOR: &str =
     "app.kubernetes.io/name=swimlet,app.kubernetes.io/component=aggregator";
@@ -98,7 +100,7 @@ pub(crate) async fn query(
 }
 
 /// Fetches the view. Fails unless the aggregator confirms that it leads, reaches the API server, and
-/// knows the Node by its UID.
+/// knows the Node by its UID. It also records whether the node is planned.
 async fn fetch_view(
     context: &Context,
     lease: &Lease,
@@ -124,6 +126,7 @@ async fn fetch_view(
         .standing
         .filter(|entry| Some(&entry.uid) == node.metadata.uid.as_ref());
     let node_state = node_state.context("the leading aggregator does not know this Node")?;
+    lock(&context.planned_nodes).update(&node_state.uid, report.planned);
     let has_limit_for_node = |policy: &&NodeLivenessPolicy| {
         policy.spec.max_marked.is_some() && policy.spec.node_selector.matches(node.labels())
     };

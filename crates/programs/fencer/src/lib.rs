@@ -98,6 +98,8 @@ struct Context {
     recent_repairs: Mutex<repair::RecentRepairs>,
     /// When each Node was last read as neither cordoned nor being removed.
     in_service_reads: Mutex<planned::InServiceReads>,
+    /// The nodes whose outage an operator expects.
+    planned_nodes: Mutex<leader::PlannedNodes>,
     /// The unreachable nodes whose mark is delayed, as of the leading aggregator's last answer.
     delayed_nodes: Mutex<Vec<String>>,
     pause: pause::Pause,
@@ -145,6 +147,7 @@ pub async fn run(config: FencerConfig, shutdown: Shutdown) -> anyhow::Result<()>
         node_history: Mutex::default(),
         recent_repairs: Mutex::default(),
         in_service_reads: Mutex::default(),
+        planned_nodes: Mutex::default(),
         delayed_nodes: Mutex::default(),
         pause: pause::Pause::default(),
         events: Recorder::new(clients.main.clone(), reporter),

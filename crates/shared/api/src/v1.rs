@@ -452,6 +452,8 @@ pub struct NodeReport {
     pub proof: Option<ProofCheck>,
     /// Lifecycle conditions, holds and labels that matter.
     pub marks: Vec<String>,
+    /// Whether the node is planned or on hold, so that its outage fires no critical alert.
+    pub planned: bool,
     /// One of its pods that is still Ready, because its mark is refused or hangs.
     pub refused_pod: Option<RefusedPod>,
     /// Earlier decisions about the node, oldest first.

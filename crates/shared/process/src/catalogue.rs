@@ -281,7 +281,7 @@ pub mod fencer {
         STALLED = All Gauge "swimlet_fences_stalled" {} "Fences that are unlikely to continue without an operator, except those that only observe.";
         REPAIRS_BLOCKED = All Gauge "swimlet_fence_repairs_blocked" {} "Repairs that wait because another node of their pool is unhealthy, or has not recovered.";
         DEVICES = All Gauge "swimlet_fence_devices" { "state": &["healthy", "failing"] } "Fence devices, by the result of their latest check.";
-        FINDINGS = All Gauge "swimlet_fence_findings" { "affected_node": &[], "finding": &["stalled", "repair_blocked", "device_failing", "waiting", "releasing", "fenced"] } "Always 1. Every fencer names up to 25 nodes for each finding.";
+        FINDINGS = All Gauge "swimlet_fence_findings" { "affected_node": &[], "finding": &["stalled", "repair_blocked", "device_failing", "waiting", "releasing", "fenced"], "planned": &["true", "false"] } "Always 1. Every fencer names up to 25 nodes for each set of labels. On the leading fencer, `planned` is true for the fence of a node that is planned or on hold.";
         ACTIONS = All Counter "swimlet_fencer_actions_total" { "action": ACTION_NAMES, "outcome": OUTCOMES } "Power commands, taint changes, pod releases and Node deletions, by outcome.";
     }
 }

@@ -85,15 +85,29 @@ mod tests {
             Vec::from_iter(lines.map(str::to_owned))
         };
         let names = Vec::from_iter((100..200).rev().map(|index| format!("n{index}")));
-        let fenced = names.iter().map(|name| (name.as_str(), ["fenced"], 1.0));
+        let fenced = names
+            .iter()
+            .map(|name| (name.as_str(), ["fenced", "false"], 1.0));
         // A policy's status can name any text as a node.
-        replace(FINDINGS, fenced.chain([("a\"b", ["stalled"], 1.0); 2]));
+        replace(
+            FINDINGS,
+            fenced.chain([("a\"b", ["stalled", "true"], 1.0); 2]),
+        );
         let listed = series();
         assert_eq!(listed.len(), 26, "{listed:#?}");
-        assert_eq!(listed[0], r#"{affected_node="n175",finding="fenced"} 1"#);
-        assert_eq!(listed[25], r#"{affected_node="a\"b",finding="stalled"} 1"#);
+        assert_eq!(
+            listed[0],
+            r#"{affected_node="n175",finding="fenced",planned="false"} 1"#
+        );
+        assert_eq!(
+            listed[25],
+            r#"{affected_node="a\"b",finding="stalled",planned="true"} 1"#
+        );
 
-        replace(FINDINGS, [("n1", ["fenced"], 1.0)]);
-        assert_eq!(series(), [r#"{affected_node="n1",finding="fenced"} 1"#]);
+        replace(FINDINGS, [("n1", ["fenced", "false"], 1.0)]);
+        assert_eq!(
+            series(),
+            [r#"{affected_node="n1",finding="fenced",planned="false"} 1"#]
+        );
     }
 }

@@ -225,8 +225,10 @@ impl Lab {
             let mut machine = self.machines[&name].lock().await;
             let standing = machine.on_query(self).await;
             let member = machine.agent_left_ms.map(|_| json!({"state": "left"}));
-            let report =
-                json!({"told_by": LEADER, "leads": true, "standing": standing, "member": member});
+            let report = json!({
+                "told_by": LEADER, "leads": true, "standing": standing, "member": member,
+                "planned": machine.is_planned,
+            });
             let _ = reply.send(report);
         });
         let power = async {

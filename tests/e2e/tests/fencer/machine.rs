@@ -67,6 +67,8 @@ pub(crate) struct Machine {
     pub(crate) queries: u32,
     /// How long before the silence its agent left gracefully, if it did.
     pub(crate) agent_left_ms: Option<u64>,
+    /// Whether the aggregator calls it planned.
+    pub(crate) is_planned: bool,
 }
 
 impl Machine {
@@ -83,6 +85,7 @@ impl Machine {
             power_cuts: 0,
             queries: 0,
             agent_left_ms: None,
+            is_planned: false,
         };
         machine.create_node(machine.new_node()).await;
         // The pod never becomes Ready, so no admission policy hides a wrong deletion.

@@ -125,7 +125,7 @@ async fn a_node_in_a_planned_shutdown_is_neither_powered_off_early_nor_powered_o
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_its_own_breakers_block_a_fence_and_observe_mode_never_pages() {
+async fn only_its_own_breakers_block_a_fence_and_only_enforced_unplanned_fences_page() {
     let lab = Lab::start(
         ["a", "b"]
             .map(|name| (name.to_owned(), Script::new()))
@@ -137,6 +137,7 @@ async fn only_its_own_breakers_block_a_fence_and_observe_mode_never_pages() {
     lab.cluster.kubectl(limit).await;
     let outside = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "elsewhere"}});
     lab.cluster.apply(&outside).await.unwrap();
+    lab.machines["b"].lock().await.is_planned = true;
     lab.run(async {
         for (breaker, suppressed, reason) in [
             ("minority", "", "CircuitBreaker"),
@@ -149,6 +150,11 @@ async fn only_its_own_breakers_block_a_fence_and_observe_mode_never_pages() {
             wait_fence(&lab.client, "a", Pending, reason).await;
         }
         lab.wait_metric(STALLED, 2).await;
+        for (node, planned) in [("a", false), ("b", true)] {
+            let labels = format!(r#"affected_node="{node}",finding="stalled",planned="{planned}""#);
+            lab.wait_metric(&format!("swimlet_fence_findings{{{labels}}}"), 1)
+                .await;
+        }
         set_fencing(&lab, json!({"mode": "Observe"})).await.unwrap();
         lab.wait_metric(STALLED, 0).await;
         wait_fence(&lab.client, "a", Pending, "NoProof").await;

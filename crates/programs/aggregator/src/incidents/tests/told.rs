@@ -55,6 +55,12 @@ impl World {
         all
     }
 
+    /// What `/v1/nodes/a` says to the fencer.
+    fn tells_planned(&self, change: fn(&mut swimlet_judge::NodeSeen)) -> bool {
+        let (judge, history) = (judge_with(change), crate::history::History::default());
+        crate::explain::report(self.accounts(&judge), &history, &node("a").name).planned
+    }
+
     fn seconds_ago(&self, seconds: u64) -> Timestamp {
         crate::units::unix(self.wall_ms - seconds * 1_000)
     }
@@ -179,7 +185,19 @@ fn an_outage_is_planned_only_if_it_was_at_its_start_and_still_is() {
             found,
             (plan, change == 2, state, usize::from(plan.is_none()))
         );
+        assert_eq!(
+            world.tells_planned(changes[change]),
+            plan.is_some() || change == 2
+        );
     }
+}
+
+/// The fencer may repair it.
+#[test]
+fn a_live_node_is_planned_while_it_is_cordoned() {
+    let mut world = World::with_outage();
+    world.returns_after(5);
+    assert!(world.tells_planned(|it| it.cordoned = true) && !world.tells_planned(|_| ()));
 }
 
 #[test]
