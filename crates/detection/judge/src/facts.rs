@@ -130,6 +130,8 @@ pub(crate) struct Disruptions {
 }
 
 impl View<'_> {
+    /// Gathers what is true of the node now into one value. The rules read nothing else when they decide whether to
+    /// mark it.
     pub(crate) fn facts(&self, node: &Node) -> Facts {
         let (now, peers) = (self.now, self.peers(node));
         let mark = node.is_marked().then(|| node.marks.write()).flatten();
@@ -166,6 +168,8 @@ impl View<'_> {
         }
     }
 
+    /// Whether the hung-host rule may mark the node's replicas, or already has. The rule is ruled out if the agent
+    /// recently stayed silent although its kubelet answered: that host is probably only busy, and its pods still serve.
     fn hang_mark(&self, node: &Node) -> HangMark {
         let awaits_kubelet = |since| {
             node.requests.open_since().is_some()
@@ -180,7 +184,8 @@ impl View<'_> {
         }
     }
 
-    /// Returns the limits on a mark for a failure that began at `began`.
+    /// Gathers what may suppress the mark for a failure that began at `began`: a hold, a pause, a shared cause, the
+    /// hang limit and the circuit breakers.
     pub(crate) fn limits(&self, node: &Node, began: Moment) -> Limits {
         let shared_cause_at = self.breakers.shared_cause_seen_at();
         let most_failed_at = self.breakers.most_kubelets_failed_at;

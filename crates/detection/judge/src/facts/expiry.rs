@@ -25,8 +25,12 @@ pub(crate) struct Expiry {
 }
 
 impl View<'_> {
-    /// Since when the kubelet is to be asked, so that its wait ends with the last resort's. Its Lease comes
-    /// first: a renewal costs no write, and a new leader has seen none.
+    /// Since when the kubelet has been overdue: it has sent no heartbeat, not even a Lease renewal, for almost the 15
+    /// minutes of the last resort. `None` if it is not overdue, or the node has opted out of the agent.
+    ///
+    /// A live kubelet may report hourly, so the leader now sends it a heartbeat request, early enough for the wait to
+    /// end with the last resort's. The Lease is checked first, because that costs no write and a new leader has seen no
+    /// renewal.
     pub(crate) fn overdue_since(&self, node: &Node) -> Option<Moment> {
         let wait = self.api.last_resort_after() - LAST_RESORT_LEAD;
         let since = node.heartbeats.quiet_since() + wait;
@@ -35,6 +39,9 @@ impl View<'_> {
         (since <= self.now && !node.seen.agentless && has_stopped()).then_some(since)
     }
 
+    /// The facts for the last resort, which keeps any dead node from staying Ready for ever; `None` until the kubelet
+    /// has sent no heartbeat for its whole wait, usually 15 minutes. They show whether a heartbeat was due, through an
+    /// unanswered request or missed Lease renewals, so that a live kubelet that reports rarely is not marked.
     pub(super) fn expiry(&self, node: &Node) -> Option<Expiry> {
         let overdue_since = self.overdue_since(node)?;
         if self.now.since(overdue_since) < LAST_RESORT_LEAD {

@@ -76,7 +76,9 @@ pub(crate) enum PodRequest {
 }
 
 impl View<'_> {
-    /// Returns the facts about the kubelet of a node that peers lost at `lost_at`.
+    /// Gathers the kubelet's heartbeats, its heartbeat requests and its agent's checks, for a node that peers lost at
+    /// `lost_at`. From these the rules decide whether the kubelet is silent, and whether it has had its chance to
+    /// object.
     pub(super) fn kubelet(&self, node: &Node, lost_at: Moment) -> Kubelet {
         let (now, requests, heartbeats) = (self.now, &node.requests, &node.heartbeats);
         let echo = match node.unanswered_since() {
@@ -122,6 +124,11 @@ impl View<'_> {
         }
     }
 
+    /// The state of the heartbeat request through the agent pod, for a node that peers lost at `lost_at`. An unanswered
+    /// sample of its zone replaces a request that the rate limit postponed.
+    ///
+    /// The mark waits while the request is pending, so that a live kubelet behind a firewall has [`ECHO_FLOOR`] to
+    /// object.
     fn request_after(&self, node: &Node, lost_at: Moment) -> PodRequest {
         let sent_at = match node.requests.attempt_after(lost_at) {
             _ if !node.requests.is_askable() => return PodRequest::Impossible,
@@ -134,7 +141,9 @@ impl View<'_> {
         }
     }
 
-    /// Whether the kubelet would be bound to echo a request through its pod, and those are known to work.
+    /// Whether a heartbeat request through the agent pod would show now if the kubelet lives: it must echo, its latest
+    /// request did not fail, and echoes are arriving. If not, the leader may ask through the Node, and evidence against
+    /// a node that failed together with others is weak.
     pub(crate) fn can_ask(&self, node: &Node) -> bool {
         node.requests.must_echo() && node.requests.works() && self.echoes.worked_recently(self.now)
     }

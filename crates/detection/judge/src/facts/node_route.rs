@@ -15,8 +15,9 @@ use crate::interface::table::Port;
 use crate::time::Happened;
 
 impl View<'_> {
-    /// Whether requests through the Node are on, and nothing faster will show if its kubelet lives: a
-    /// default Lease, or witnesses of the end of an announced shutdown.
+    /// Whether the leader may send this kubelet a heartbeat request through its Node. Every client that watches Nodes
+    /// sees that write, so it is made only if nothing faster shows whether the kubelet lives: neither a default Lease,
+    /// nor witnesses of the end of an announced shutdown. The last resort may ask even with default Leases.
     pub(crate) fn may_ask_through_node(&self, node: &Node) -> bool {
         let port = node.suspicion.as_ref().and_then(Suspicion::port);
         let has_shut_down = node.is_shutting_down()
@@ -31,8 +32,11 @@ impl View<'_> {
             && !has_shut_down
     }
 
-    /// Whether the Node can carry a request, and the kubelet has not had the time to answer one since its
-    /// proof of life ended. The request may still wait for the rate limit.
+    /// Whether the kubelet can be asked through its Node, and has not had the time to answer there since its proof of
+    /// life ended. The request may still wait for the rate limit.
+    ///
+    /// The mark of a host that answers waits for this. A kubelet that the API server throttles fails its proof check
+    /// and its pod's echo, but can still update its Node.
     pub(super) fn may_answer_through_node(&self, node: &Node) -> bool {
         let requests = &node.node_requests;
         if !self.may_ask_through_node(node) || requests.is_denied(self.now) {
@@ -43,7 +47,9 @@ impl View<'_> {
         since.is_none_or(|since| !self.silence(node, Awaited::Answer, since).has_lasted(wait))
     }
 
-    /// A request from `asked_at` counts from the last proof of life, and a TLS answer is one here.
+    /// For how long a heartbeat request through the Node, made at `asked_at`, counts as unanswered; `None` if the node
+    /// has proof of life. That time decides whether the kubelet is silent, so it excludes the time before the node's
+    /// last proof ended and before its kubelet port last answered over TLS.
     pub(crate) fn node_silence(&self, node: &Node, asked_at: Moment) -> Option<Silence> {
         let tls_answered_at = node.suspicion.as_ref().and_then(Suspicion::tls_answered_at);
         let proof_ended_at = self.missing_proof(node)?.silence.began();
@@ -51,15 +57,18 @@ impl View<'_> {
         Some(self.after_stalled_watch(node, since))
     }
 
-    /// The same for the last resort, which accepts no proof of life but a heartbeat.
+    /// For how long a heartbeat request through the Node, made at `asked_at`, counts as unanswered for the last resort;
+    /// `None` unless the kubelet is overdue, which takes almost 15 minutes without a heartbeat. Passed checks and TLS
+    /// answers do not shorten it, so that they cannot keep a broken node Ready for ever.
     pub(crate) fn overdue_node_silence(&self, node: &Node, asked_at: Moment) -> Option<Silence> {
         Some(self.after_stalled_watch(node, asked_at.max(self.overdue_since(node)?)))
     }
 
-    /// The silence that began at `since`, without the time that a lost API server explains.
+    /// The time since `since` in which a request through the Node counts as unanswered. It excludes the time that a
+    /// lost API server explains, so that a live kubelet does not count as silent.
     ///
-    /// That loss can stall the kubelet's watch. The full wait outlasts the stall, but the kubelet then answers only at
-    /// its next check of the Node (the status loop, every 10 s). So the silence counts from one loop after the loss.
+    /// That loss can stall the kubelet's watch. The wait of 46 s outlasts the stall, but the kubelet then answers only
+    /// at its next check of the Node (the status loop, every 10 s). So the silence counts from one loop after the loss.
     fn after_stalled_watch(&self, node: &Node, since: Moment) -> Silence {
         // A control plane node uses its own API server.
         let lost_at = self.echoes.api_server_lost_at();
@@ -70,8 +79,11 @@ impl View<'_> {
         self.silence(node, Awaited::Answer, next_loop_at.at_least(since))
     }
 
-    /// The time in which the Node has brought no echo, which is zero until it is asked. `None` if the pod
-    /// carries the requests, or the Node cannot.
+    /// For how long heartbeat requests through the Node have brought no echo, which is zero until one is sent. `None`
+    /// if the agent pod carries the requests, or the Node cannot.
+    ///
+    /// The mark of a silent host waits on this time, so that a kubelet that cannot be asked through its pod still gets
+    /// a chance to object.
     pub(crate) fn node_try(&self, node: &Node) -> Option<Silence> {
         let requests = &node.node_requests;
         let is_needed = requests.open_since().is_some() || !self.can_ask(node);

@@ -78,7 +78,8 @@ pub(crate) struct Peers {
 type Votes = BTreeMap<Host, MemberKey>;
 
 impl Peers {
-    /// Whether peers cannot tell if the node is alive.
+    /// Whether peers cannot tell if the node is alive: it has no agent, too few have a path to it, or its kubelet has
+    /// proven them wrong. The rules "no witness" and "heartbeats expired" then detect its failure instead.
     pub(crate) const fn cannot_check(&self) -> bool {
         use Reachability::{NoAgent, Refuted, SilentWithHeartbeat, Unverifiable};
         matches!(
@@ -89,6 +90,8 @@ impl Peers {
 }
 
 impl View<'_> {
+    /// Gathers what peers see of the node, from which the rules decide whether it is unreachable or hung. If no
+    /// verifier answers in time, the node is unverifiable, and is left to the rules that need no witness.
     pub(crate) fn peers(&self, node: &Node) -> Peers {
         let timeout = node.profile.timing(Step::Replicas).threshold + UNVERIFIABLE_AFTER;
         let reachability = match &node.suspicion {
@@ -118,7 +121,8 @@ impl View<'_> {
         peers
     }
 
-    /// The facts without any verifier's answer.
+    /// The peers' facts with the given `reachability`, and with no witness or verification result. They describe a node
+    /// about which no verifier has answered, so that failure reports alone never mark it.
     pub(crate) fn unverified(&self, node: &Node, reachability: Reachability) -> Peers {
         let verified_since = node.suspicion.as_ref().map(Suspicion::fast_since);
         let silent_since = |at| self.silence(node, Awaited::Packet, at);
@@ -141,6 +145,9 @@ impl View<'_> {
         }
     }
 
+    /// The peers' facts once verifiers have answered, with `port` as the best response of the kubelet port. They tell a
+    /// silent host, which may be marked in seconds, from a dead or hung kubelet, and from a live node that has lost
+    /// only its agent or its peers.
     fn verified(&self, node: &Node, suspicion: &Suspicion, port: Port) -> Peers {
         let silent_since = |at| self.silence(node, Awaited::Packet, at);
         let earliest = silent_since(node.objections.voided_at()).began();
@@ -190,6 +197,9 @@ impl View<'_> {
         }
     }
 
+    /// For how long the host has hung: its agent is silent, and its kubelet port accepts connections without answering.
+    /// The hung-host rule marks replicas on this time. `None` until two rounds have had two witnesses each, so that one
+    /// bad path or one burst of loss marks nothing.
     fn hung_host(&self, node: &Node, suspicion: &Suspicion) -> Option<Silence> {
         let since = node.hangs_since()?;
         let is_full = |round: &&Round| {
@@ -200,6 +210,9 @@ impl View<'_> {
         is_witnessed.then(|| self.silence(node, Awaited::Heartbeat, since))
     }
 
+    /// Classifies a host that sends no packet, after `rounds` verification rounds with enough witnesses. Only `Silent`
+    /// lets witnesses mark it. They must not if its kubelet has refuted them, if this aggregator runs on it, or if too
+    /// few were found in time.
     fn reachability_of_silence(
         &self,
         node: &Node,
@@ -219,8 +232,9 @@ impl View<'_> {
         }
     }
 
-    /// Whether a witness of this silence found that `path` had stopped working. Verifiers take turns,
-    /// and few of them have used both paths, so every kept round counts.
+    /// Whether a witness of the current silence lost `path`, to the agent or to the kubelet port, which had worked
+    /// before. Unless both paths have failed the evidence is weak, because a crashed agent or one firewall rule would
+    /// explain it. Verifiers take turns, and few of them have used both paths, so every kept round counts.
     fn path_failed(&self, node: &Node, path: fn(&Findings) -> bool) -> bool {
         let mut answers = current_rounds(node).rev().flat_map(Round::answers);
         answers.any(|(member, found)| {
@@ -228,8 +242,9 @@ impl View<'_> {
         })
     }
 
-    /// When the silence began: the earliest unanswered probe that a second host confirms, after the
-    /// last packet that any member received from the node.
+    /// When the host's silence began, which starts its failure threshold: the time from which two different hosts have
+    /// had no answer, after the last packet that any member received from it. `None` until a second host misses it, so
+    /// that one faulty peer can neither start nor backdate a failure.
     pub(crate) fn silence_began(&self, node: &Node) -> Option<Moment> {
         let suspicion = node.suspicion.as_ref()?;
         let earliest = node
@@ -262,14 +277,20 @@ impl View<'_> {
         accusations.into_iter().map(|(since, _)| since).min()
     }
 
-    /// Since when peers have missed the host. A suspicion that the first verifiers close never counts.
+    /// Since when peers have missed the host, which ends its proof of life and makes the leader send its kubelet a
+    /// heartbeat request. One host's report counts only after [`ASK_AFTER`]. Verifiers close a false suspicion sooner,
+    /// so packet loss causes no API writes.
     pub(crate) fn missed_since(&self, node: &Node) -> Option<Moment> {
         let suspected_at = node.suspected_at()?;
         let lasts = node.is_missed() && self.now.since(suspected_at) >= ASK_AFTER;
         self.silence_began(node).or(lasts.then_some(suspected_at))
     }
 
-    /// Returns the number of full rounds, and the votes of the latest one with the number that it needed.
+    /// Counts the full verification rounds, which are those with enough witnesses. Witnesses mark a node only after
+    /// two, because a burst of loss can spoil one.
+    ///
+    /// Also returns the witnesses of the latest full round and the number that it needed, for the decision's evidence.
+    /// Without a full round, those are of the first round that had a witness.
     fn full_rounds(&self, node: &Node, suspicion: &Suspicion, port: Port) -> (u32, (Votes, usize)) {
         let mut full = suspicion.full_before();
         let mut latest = (Votes::new(), self.witnesses_needed(node));
@@ -294,7 +315,8 @@ impl View<'_> {
         (full, latest)
     }
 
-    /// Whether a round found the node silent at enough hosts.
+    /// Whether a verification round of the current silence had enough witnesses. Only such rounds count towards marking
+    /// the node as unreachable.
     pub(crate) fn is_full(&self, node: &Node, round: &Round) -> bool {
         let needed = self.witnesses_needed_in(node, round);
         round.asked_at() >= node.earliest_silence_start()
@@ -302,7 +324,7 @@ impl View<'_> {
     }
 
     /// Whether two rounds of the current silence had enough witnesses, and the latest such round was sent with a
-    /// quorum.
+    /// quorum. A mark needs no more, so other suspicions go first when the leader cannot verify them all.
     pub(crate) fn has_all_rounds(&self, node: &Node) -> bool {
         let mut full = current_rounds(node)
             .rev()
@@ -310,20 +332,24 @@ impl View<'_> {
         full.next().is_some_and(Round::had_quorum) && full.nth(ROUNDS_MIN as usize - 2).is_some()
     }
 
-    /// Whether this aggregator had a quorum when it sent the latest full round.
+    /// Whether this aggregator had a quorum when it sent the latest round that had enough witnesses. An unreachable
+    /// node's mark waits for that, or a round from the small side of a partition could mark a live node as the
+    /// partition heals.
     pub(super) fn majority_confirms(&self, node: &Node) -> bool {
         let latest = current_rounds(node).rfind(|round| self.is_full(node, round));
         latest.is_some_and(Round::had_quorum)
     }
 
-    /// How many hosts must find a node silent.
+    /// How many hosts must find the node silent for a verification round to count towards its mark: three, or two in a
+    /// cluster that has no more. Tests can lower it to one.
     fn witnesses_needed(&self, node: &Node) -> usize {
         let needed = self.census.witnesses_needed(node.name());
         self.switches.hosts_needed(needed)
     }
 
-    /// How many hosts must find a node silent in this round. Hosts without a path to it are not
-    /// counted as available. If its observers have failed with it, only the remaining verifiers can have a path.
+    /// How many hosts must find the node silent in this round: three, or two if no more can check it. Hosts that never
+    /// had a path to it, and observers that failed with it, cannot be witnesses. Waiting for them would leave a dead
+    /// node unmarked.
     fn witnesses_needed_in(&self, node: &Node, round: &Round) -> usize {
         let needed = self.witnesses_needed(node);
         if needed <= WITNESSES_MIN {
@@ -339,12 +365,15 @@ impl View<'_> {
         available.clamp(WITNESSES_MIN, needed)
     }
 
+    /// The hosts whose findings in this round satisfy `counts`, each with one of its members. Witnesses are counted
+    /// from these, so an agent and an aggregator on one host are only one.
     fn votes(&self, node: &Node, round: &Round, counts: fn(&Findings) -> bool) -> Votes {
         let answers = round.answers().filter(|(_, found)| counts(found));
         self.hosts(node, answers.map(|(member, _)| member))
     }
 
-    /// The hosts of those `members` whose reports about the node count.
+    /// The distinct hosts of `members`, each with one member, so that no host counts as two witnesses. It leaves out
+    /// the node's own host and hosts that are silent themselves.
     fn hosts(&self, node: &Node, members: impl Iterator<Item = MemberKey>) -> Votes {
         let mut hosts = Votes::new();
         for member in members {
@@ -355,8 +384,10 @@ impl View<'_> {
         hosts
     }
 
-    /// Whether each of `zones`, except the node's own, has a witness in a stored round. A zone that
-    /// answered in two rounds, and never had a path to the node, is exempt.
+    /// Whether each of `zones`, except the node's own, has a witness of the current silence. In a mass failure, the
+    /// zone-confirmation breaker suppresses the mark until then, so that a broken link between two zones marks neither.
+    ///
+    /// A zone that answered in two rounds and never had a path to the node is exempt, because it could never confirm.
     pub(crate) fn zones_confirm(&self, node: &Node, zones: &BTreeSet<Zone>) -> bool {
         let mut others = zones.iter().filter(|zone| **zone != node.seen.zone);
         others.all(|zone| {
@@ -371,7 +402,8 @@ impl View<'_> {
     }
 }
 
-/// The stored rounds that were sent during the node's current silence, oldest first.
+/// The stored verification rounds that were sent during the node's current silence, oldest first. A sign of life has
+/// refuted the earlier ones, so they must not count towards a mark.
 fn current_rounds(node: &Node) -> impl DoubleEndedIterator<Item = &Round> {
     let since = node.earliest_silence_start();
     let rounds = node.suspicion.iter().flat_map(Suspicion::rounds);

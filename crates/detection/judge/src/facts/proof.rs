@@ -31,15 +31,20 @@ pub(crate) struct MissingProof {
 }
 
 impl View<'_> {
-    /// Whether the node has an agent or its pod. A pod that has not started is left to Kubernetes
-    /// where that notices a failure within a minute.
+    /// Whether the node must keep showing proof of life, and may be marked without it. That applies if it has an agent
+    /// or an agent pod, and has not opted out. A pod that has not started counts only with slow Leases or none, because
+    /// Kubernetes otherwise notices a failure within a minute.
     pub(crate) fn needs_proof(&self, node: &Node) -> bool {
         let is_starting = node.requests.pod_since().is_some() && !self.api.leases_suffice();
         !node.seen.agentless
             && (node.had_agent(self.now) || node.requests.must_echo() || is_starting)
     }
 
-    /// Returns the node's lack of proof of life; `None` if it has proof, or has no agent.
+    /// Since when and why the node has lacked proof of life; `None` if it has proof or needs none. Its latest heartbeat
+    /// and its latest passed check must both have expired, or been followed by a sign of failure.
+    ///
+    /// The leader then asks the kubelet for a heartbeat, and may mark the node. That catches failures that no peer
+    /// notices, such as a kubelet that has lost the API server.
     pub(crate) fn missing_proof(&self, node: &Node) -> Option<MissingProof> {
         if !self.needs_proof(node) {
             return None;
@@ -67,6 +72,9 @@ impl View<'_> {
         Some(self.missing_proof_since(node, both_end, failed_at))
     }
 
+    /// Describes a node whose proof of life ran out at `ended`, and whose check first failed at `failed_at`, if one
+    /// did. It finds whether the host still answers, and since when the kubelet has surely not worked. The 50 s grace
+    /// period counts from then, so that a node whose pods may still serve is not marked too early.
     fn missing_proof_since(
         &self,
         node: &Node,
@@ -112,8 +120,9 @@ impl View<'_> {
         }
     }
 
-    /// When a check last showed that the kubelet works, and when that proof expires. A node that has
-    /// none yet gets the time to deliver one.
+    /// When a check last showed that the kubelet works, and when that proof of life expires, after which the leader
+    /// asks the kubelet for a heartbeat. A new node, or any node after this process has started or stalled, first gets
+    /// the time to deliver a proof.
     fn latest_passed_check(&self, node: &Node) -> (Option<Moment>, Moment) {
         let (passed_at, valid_for) = match (node.proof.passed_at(), self.self_checked_at(node)) {
             (Some(at), _) if !self.tls_proof_at(node).is_after(at) => (Some(at), PROOF_VALID),
@@ -124,7 +133,9 @@ impl View<'_> {
         (passed_at, expires)
     }
 
-    /// The latest of the weaker proofs, which count where the proof check has never passed.
+    /// When a weaker check than the proof check last passed: the agent's self-checks, or a TLS answer from the kubelet
+    /// port. With default Leases, hearing the agent is enough. These give proof of life where the proof check does not
+    /// run or has never passed, so that such a healthy node is not sent heartbeat requests all the time.
     fn self_checked_at(&self, node: &Node) -> Option<Moment> {
         let mut passed_at = node.checks.passed_at();
         // Self-check reports get lost, and where Leases suffice that is not worth a request.
@@ -134,15 +145,17 @@ impl View<'_> {
         latest([passed_at, self.tls_proof_at(node)])
     }
 
-    /// When the kubelet's port last answered over TLS, if that counts as proof of life. It does not show access to the
-    /// API server, so with slow Leases or none it counts only for a kubelet that need not echo through its pod.
+    /// When the kubelet's port last answered over TLS, if that counts as proof of life. It keeps a node whose agent is
+    /// down from losing its proof. It does not show access to the API server, so with slow Leases or none it counts
+    /// only for a kubelet that cannot be relied on to echo through its pod.
     pub(crate) fn tls_proof_at(&self, node: &Node) -> Option<Moment> {
         let answered_at = node.suspicion.as_ref().and_then(Suspicion::tls_answered_at);
         answered_at.filter(|_| self.api.leases_suffice() || !node.requests.must_echo())
     }
 
-    /// Since when each check of the kubelet has failed; `None` unless it fails. The proof check must stay first,
-    /// because `missing_proof_since` skips it.
+    /// Since when each check of the kubelet has failed; `None` for one that does not fail. A failure ends the node's
+    /// proof of life early, so that the leader asks the kubelet at once. The proof check must stay first, because
+    /// `missing_proof_since` skips it.
     fn failed_checks(&self, node: &Node) -> [Option<Moment>; 5] {
         [
             // A proof check that has never passed cannot work on this node.
@@ -154,7 +167,9 @@ impl View<'_> {
         ]
     }
 
-    /// The signs that the agent cannot report a failure. Each ends its last proof early.
+    /// Since when each sign has shown that the agent cannot report a failure: it is down or has left, peers miss its
+    /// host, it is in a crash loop, or the node already lacked proof. Each ends the proof of life early, because the
+    /// kubelet could now fail unreported.
     fn absences(&self, node: &Node) -> [Option<Moment>; 4] {
         let only_agent_gone = node.suspicion.as_ref().filter(|suspicion| {
             let lasts = self.now.since(suspicion.opened_at()) >= ASK_AFTER;
@@ -171,7 +186,8 @@ impl View<'_> {
     }
 }
 
-/// The earliest sign after a proof. Without a proof, every sign counts.
+/// The earliest sign of failure after a proof of life from `proven_at`, which is when that proof ends early. The proof
+/// refutes older signs. Without a proof, every sign counts.
 fn first_after<'a>(
     proven_at: Option<Moment>,
     signs: impl IntoIterator<Item = &'a Option<Moment>>,

@@ -23,6 +23,9 @@ pub(crate) struct Count {
 }
 
 impl Count {
+    /// Counts one node: whether it needs proof of life, whether its kubelet has failed, and whether it may share the
+    /// cause with others. The totals decide whether a shared cause suppresses marks. A node with a cause of its own,
+    /// such as a hold, is left out.
     pub(crate) fn add(&mut self, view: &View<'_>, slot: Slot, missing_proof: Option<MissingProof>) {
         let node = &view.world.nodes[slot];
         if has_its_own_cause(view, node, missing_proof) {
@@ -44,26 +47,32 @@ impl Count {
         }
     }
 
-    /// The nodes that share a cause; `None` while they are few.
+    /// The nodes that lack proof of life together, if they are more than a tenth and at least three. The fault is then
+    /// probably in the control plane, so those whose pods may still serve are not marked.
     pub(crate) fn sharing(&self) -> Option<&[Slot]> {
         is_many(self.sharing.len(), self.kubelets).then_some(&self.sharing)
     }
 
+    /// Whether more than half of the kubelets are marked or have lacked proof of life for a while. A shared cause then
+    /// delays even the marks of dead kubelets, which could otherwise empty every Service.
     pub(crate) const fn have_most_failed(&self) -> bool {
         self.failed * 2 > self.kubelets
     }
 }
 
 impl View<'_> {
-    /// Whether a working kubelet would have restored the proof that ended at `since`.
+    /// Whether the node has lacked proof of life, since `since`, for longer than a working kubelet needs to be asked
+    /// and to echo. Only then does it count towards a shared cause, or get the request through its Node that precedes
+    /// the mark of a host that answers.
     pub(crate) fn has_outlasted_echoes(&self, node: &Node, since: Moment) -> bool {
         self.silence(node, Awaited::Answer, since)
             .has_lasted(SHARED_CAUSE_AFTER)
     }
 }
 
-/// Whether an unmarked node counts: its host answers, or it is silent and neither a request nor a Lease
-/// can check it.
+/// Whether an unmarked node without proof of life counts towards a shared cause, which suppresses marks. It does if its
+/// host answers, or if neither a heartbeat request nor a default Lease can check its kubelet. Other silent hosts do not
+/// count, so that a real mass crash does not look like a fault of the control plane.
 fn may_share_a_cause(view: &View<'_>, node: &Node, missing_proof: MissingProof) -> bool {
     let awaits_node = || {
         view.node_try(node)
@@ -74,11 +83,12 @@ fn may_share_a_cause(view: &View<'_>, node: &Node, missing_proof: MissingProof) 
             || !(view.api.leases_suffice() || view.can_ask(node) || awaits_node()))
 }
 
-/// Whether a marked node counts. Marking dead kubelets does not end their shared cause, which also keeps the
-/// fencer from rebooting them. They count for as long as Kubernetes alone would have left them Ready.
+/// Whether a marked node still counts towards a shared cause, with slow Leases or none. Marking dead kubelets must not
+/// end that cause, which also keeps the fencer from rebooting them. They count for as long as Kubernetes alone would
+/// have left them Ready.
 ///
-/// A follower does not see the cause, so it remembers the dead kubelets that were marked together. A mark
-/// that is older than this process may have been one of those, and counts.
+/// A follower does not see the cause, so it remembers the dead kubelets that were marked together. A mark that is older
+/// than this process may have been one of those, and counts.
 fn still_shares_a_cause(
     view: &View<'_>,
     node: &Node,
@@ -98,9 +108,10 @@ fn still_shares_a_cause(
     }
 }
 
-/// Whether the node is on hold, or lacks its agent and cannot be asked through its pod. It then counts
-/// neither for nor against a shared cause, which would otherwise last as long as the maintenance or a
-/// stalled roll-out. A dead kubelet port on a node that never had an agent is a cause of its own too.
+/// Whether to leave the node out of the counts for a shared cause, because its state has another explanation. It is on
+/// hold, lacks its agent and cannot be asked through its pod, or has a dead kubelet port and never had an agent.
+///
+/// Maintenance or a stalled rollout would otherwise suppress the marks of other nodes for as long as it lasts.
 fn has_its_own_cause(view: &View<'_>, node: &Node, missing_proof: Option<MissingProof>) -> bool {
     let Some(missing_proof) = missing_proof else {
         return !view.api.leases_suffice() && view.tls_proof_at(node).is_some();

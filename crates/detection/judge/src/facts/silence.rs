@@ -31,13 +31,15 @@ impl Silence {
         self.length() >= time
     }
 
-    /// The time in which both silences count.
+    /// The shorter of two silences: the time in which both count. A wait uses it if it needs both, such as a silent
+    /// host and a leader that could ask its kubelet.
     pub(crate) fn intersection(self, other: Self) -> Self {
         let began = self.began.max(other.began);
         Self { began, ..self }
     }
 
-    /// The time in which either counts.
+    /// The longer of two silences: the time in which either counts. It dates a failure from the earlier of two signs,
+    /// so that the later one does not restart a wait.
     pub(crate) fn union(self, other: Self) -> Self {
         let began = self.began.min(other.began);
         Self { began, ..self }

@@ -61,6 +61,9 @@ pub(crate) struct NodeRequest {
 }
 
 impl View<'_> {
+    /// Measures for how long the kubelet has left heartbeat requests unanswered, through its pod and through its Node.
+    /// The rules decide from this whether it is silent. A missing echo counts only as far as other kubelets' echoes
+    /// show that requests worked, so that a slow or broken control plane marks no live node.
     pub(crate) fn unanswered(&self, node: &Node) -> Unanswered {
         let trusted_for = |since: Option<Moment>| {
             let since = since.filter(|at| self.echoes.outlasts_slow_echoes(self.now, *at));
@@ -96,6 +99,8 @@ impl View<'_> {
         }
     }
 
+    /// Gathers the signs that the kubelet's watch may be stalled, as after the loss of an API server or in a partition.
+    /// A live kubelet then sees no heartbeat request, so it gets a longer wait before it counts as silent.
     pub(crate) fn stall_signs(&self, node: &Node) -> StallSigns {
         StallSigns {
             is_missed: node.is_missed() || node.confirmed_at().is_some(),
@@ -106,7 +111,9 @@ impl View<'_> {
         }
     }
 
-    /// For how long, since `earliest`, other kubelets have echoed while the pod's request was open.
+    /// For how long, since `earliest`, the heartbeat request through the pod has been unanswered while other kubelets
+    /// echoed theirs. The kubelet is silent once this reaches its wait. It is zero without a request, and while a slow
+    /// API server could explain the missing echo.
     pub(super) fn pod_request_age(&self, node: &Node, earliest: Moment) -> Duration {
         let asked_at = node.pod_request_since();
         let since = asked_at.map(|at| {
@@ -117,7 +124,9 @@ impl View<'_> {
         since.map_or(Duration::ZERO, |at| self.echoes.worked_for(at))
     }
 
-    /// Adds to the silence of a request through the Node what other kubelets have shown about that route.
+    /// Combines the `silence` of an unanswered request through the Node with how slowly and how recently other kubelets
+    /// have answered by that route. The rules need both, so that a slow or broken route makes no kubelet count as
+    /// silent.
     pub(super) fn node_request(&self, silence: Silence) -> NodeRequest {
         NodeRequest {
             silence,
@@ -126,22 +135,26 @@ impl View<'_> {
         }
     }
 
-    /// Whether peers lost the node after an API server, and too late for both to have failed together.
+    /// Whether an API server was lost recently, and peers lost this node too much later for both to have failed
+    /// together. Its kubelet may then be alive with a stalled watch, so its missing echo is no reason for an early
+    /// mark.
     fn outlived_api_server(&self, node: &Node) -> bool {
         let lost_at = self.echoes.api_server_lost_at();
         self.echoes.api_server_was_lost(self.now)
             && node.suspected_at() > lost_at.map(|at| at + NOTICED_TOGETHER_WITHIN)
     }
 
-    /// Whether a lost API server may hide requests from the kubelet. With a default Lease, that ends
-    /// once a renewal is overdue. A control plane node uses its own server.
+    /// Whether a lost API server may hide heartbeat requests from the kubelet, so that an unanswered one is not yet its
+    /// chance to object. With a default Lease, that ends once a renewal is overdue. A control plane node uses its own
+    /// server.
     fn watch_may_be_stalled(&self, node: &Node) -> bool {
         let renews_rarely = !node.heartbeats.renews_within(RENEWAL_SEEN_WITHIN);
         self.outlived_api_server(node)
             && (self.awaits_renewal(node) || (renews_rarely && !node.control_plane))
     }
 
-    /// Whether the kubelet may have a stalled watch, and would soon show itself by renewing its Lease.
+    /// Whether the kubelet may have a stalled watch, and its next renewal of a default Lease is not overdue yet. Such a
+    /// kubelet sees no heartbeat request but still renews, so a briefly missing echo must not make it count as silent.
     fn awaits_renewal(&self, node: &Node) -> bool {
         let renewed_after = |asked_at| node.heartbeats.last_renewal().is_after(asked_at);
         let may_be_stalled = node.requests.open_since().is_some_and(renewed_after)

@@ -53,12 +53,15 @@ pub(crate) enum Awaited {
 }
 
 impl View<'_> {
-    /// Returns the part that counts of a silence that began at `since`.
+    /// The part of a silence from `since` until now in which the `awaited` sign of life could have arrived. The rules
+    /// measure only that part, so that a stall of this process or an API outage is no evidence against a node.
     pub(crate) fn silence(&self, node: &Node, awaited: Awaited, since: Moment) -> Silence {
         Silence::between(since.max(self.counts_from(node, awaited)), self.now)
     }
 
-    /// Returns the earliest time from which the missing sign counts.
+    /// The earliest time from which the lack of the `awaited` sign of life is evidence against the node. Before it, the
+    /// sign could not have been seen, as in a stall of this process or an API outage, or a heartbeat has refuted the
+    /// evidence.
     pub(crate) fn counts_from(&self, node: &Node, awaited: Awaited) -> Moment {
         let listening_since = node.resumed_at().at_least(self.running_since);
         let api_works_since = listening_since.max(self.api.working_since());
@@ -76,24 +79,27 @@ impl View<'_> {
         }
     }
 
-    /// Whether this aggregator runs verification rounds for the suspicion. A follower verifies only other
-    /// aggregators' hosts.
+    /// Whether this aggregator runs verification rounds for the suspicion. The leader verifies every node. A follower
+    /// verifies only other aggregators' hosts, so that it can replace a dead leader early.
     pub(crate) const fn verifies(&self, suspicion: &Suspicion) -> bool {
         self.switches.verification && (self.leadership.is_leader() || suspicion.hosts_aggregator())
     }
 
-    /// Whether this aggregator runs on the node. That host is up, whatever its peers find.
+    /// Whether this aggregator runs on the node. That host is up whatever its peers find, so it must not be marked as
+    /// unreachable.
     pub(crate) fn runs_on(&self, node: &Node) -> bool {
         self.own_host == Some(node.name())
     }
 
-    /// Whether most of the cluster has answered since `began`, and does now.
+    /// Whether most of the cluster has answered since a silence `began`, and does now. Otherwise this aggregator may be
+    /// on the small side of a partition, and must neither mark the node on witnesses alone nor replace the leader
+    /// early.
     pub(crate) fn has_quorum_since(&self, began: Moment) -> bool {
         self.census.has_quorum(self.after_list(began), self.now)
     }
 
-    /// The time after which a node counts as newer than evidence from `began`. The nodes of the first
-    /// list never do.
+    /// Moves `began` forward to the end of the first list of Nodes. The quorum leaves out nodes that were first seen
+    /// after a failure began, and the nodes of that list must not be taken for such new ones.
     pub(crate) fn after_list(&self, began: Moment) -> Moment {
         began.max(self.api.listed_at().unwrap_or(self.now))
     }
