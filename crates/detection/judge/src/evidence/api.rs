@@ -40,11 +40,14 @@ impl Api {
         }
     }
 
+    /// Records when the first list of Nodes finished. The judge marks nothing before that, because it knows only a part
+    /// of the cluster.
     pub(crate) fn finish_list(&mut self, now: Moment) {
         self.listed_at.get_or_insert(now);
     }
 
-    /// Records the watch's health. If the watch has just recovered, returns how long it was stale.
+    /// Records the Node watch's health. No node is marked while the watch is stale, because it could hide a heartbeat.
+    /// If it has just recovered, returns how long it was stale, so that this time counts as no kubelet's silence.
     pub(crate) fn set_watch(&mut self, now: Moment, health: WatchHealth) -> Option<Duration> {
         match health {
             WatchHealth::Fresh => self.stale_since.take().map(|since| now.since(since)),
@@ -55,7 +58,8 @@ impl Api {
         }
     }
 
-    /// Records whether API calls succeed. If an outage has just ended, returns how long it lasted.
+    /// Records whether API calls succeed. No node is marked during an outage. If one has just ended, returns how long
+    /// it lasted, so that this time counts as no kubelet's silence.
     pub(crate) fn set_health(&mut self, now: Moment, health: ApiHealth) -> Option<Duration> {
         if health == ApiHealth::Failing {
             self.failing_since.get_or_insert(now);
@@ -71,7 +75,8 @@ impl Api {
         self.leases_suffice = suffice;
     }
 
-    /// Whether Kubernetes notices within a minute that a kubelet has stopped renewing its Lease.
+    /// Whether Kubernetes notices within a minute that a kubelet has stopped renewing its Lease. If not, the judge
+    /// needs proof checks and heartbeat requests through Nodes to find a failed kubelet in time.
     pub(crate) const fn leases_suffice(&self) -> bool {
         self.leases_suffice
     }
@@ -80,8 +85,8 @@ impl Api {
         self.regime = seen;
     }
 
-    /// Returns whether to warn now that Leases are slower than the in-tree controller expects. Each
-    /// leader warns once.
+    /// Returns whether to warn operators now that Leases are slower than Kubernetes' node lifecycle controller expects,
+    /// which makes live nodes flap. A leader warns once each time that this begins.
     pub(crate) fn take_unsafe_leases_warning(&mut self, leader: bool) -> bool {
         let warns = self.regime.unsafe_leases && !self.unsafe_leases_reported && leader;
         self.unsafe_leases_reported &= self.regime.unsafe_leases;
@@ -89,6 +94,7 @@ impl Api {
         warns
     }
 
+    /// Lets a newly elected leader warn again that Leases are too slow for Kubernetes' grace period.
     pub(crate) fn forget_warning(&mut self) {
         self.unsafe_leases_reported = false;
     }
@@ -101,15 +107,18 @@ impl Api {
         self.stale_since
     }
 
+    /// Whether this aggregator's API calls succeed. It reads no Lease and sends no heartbeat request while they fail.
     pub(crate) fn works(&self) -> bool {
         self.failing_since.is_none()
     }
 
-    /// Whether the Node cache is complete and fresh, and API calls succeed.
+    /// Whether the Node cache is complete and fresh, and API calls succeed. The leader marks nothing otherwise, because
+    /// it may have missed a heartbeat.
     pub(crate) fn is_current(&self) -> bool {
         self.listed_at.is_some() && self.stale_since.is_none() && self.works()
     }
 
+    /// When this aggregator's last API outage ended. Its view may be stale for a few seconds after that, so marks wait.
     pub(crate) const fn recovered_at(&self) -> Option<Moment> {
         self.recovered_at
     }
@@ -124,7 +133,8 @@ impl Api {
         self.in_tree_grace = grace;
     }
 
-    /// How long the in-tree controller leaves a silent node Ready. If unknown, that of Leases off.
+    /// How long Kubernetes alone leaves a node without heartbeats Ready: for ever in the external stage, and 10 minutes
+    /// if unknown. A marked node counts towards its shared cause for that long.
     pub(crate) fn in_tree_grace(&self) -> Duration {
         match self.regime.regime {
             Some(Regime::External) => Duration::MAX,
@@ -132,8 +142,9 @@ impl Api {
         }
     }
 
-    /// The silence after which the last resort applies. A known grace period comes first. Kubernetes counts
-    /// that from the last renewal, which may be a whole report period later than the last heartbeat seen here.
+    /// The time without a heartbeat after which the last resort may mark a node: 15 minutes, or longer if Kubernetes'
+    /// known grace period would not have ended by then. Kubernetes must get to act first, and counts from the last
+    /// renewal, which may be a whole status report period later than the last heartbeat seen here.
     pub(crate) fn last_resort_after(&self) -> Duration {
         match (self.regime.regime, self.in_tree_grace) {
             (Some(Regime::External), _) | (_, None) => LAST_RESORT_AFTER,
@@ -141,7 +152,8 @@ impl Api {
         }
     }
 
-    /// Whether the in-tree controller is slow or off.
+    /// Whether Kubernetes' own failure detection is slow or off. swimlet then also marks the nodes that peers cannot
+    /// check, by their heartbeats alone, and leaves no mark to Kubernetes.
     pub(crate) fn is_only_detector(&self) -> bool {
         !self.leases_suffice
             || matches!(self.regime.regime, Some(Regime::Relaxed | Regime::External))

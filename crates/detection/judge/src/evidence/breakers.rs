@@ -55,7 +55,7 @@ impl Breakers {
         }
     }
 
-    /// Records the operator's pause, and returns whether it is a change.
+    /// Records whether an operator has paused all marking. Returns whether that is a change, which is then reported.
     pub(crate) fn set_paused(&mut self, paused: bool) -> bool {
         std::mem::replace(&mut self.paused, paused) != paused
     }
@@ -64,13 +64,15 @@ impl Breakers {
         self.paused
     }
 
-    /// When a partition last healed. The answers that refute its evidence take a while to arrive.
+    /// When this aggregator last regained its quorum, as when a partition heals. Marks wait for a few seconds after
+    /// that, because the answers that refute the partition's evidence take a while to arrive.
     pub(crate) const fn quorum_regained_at(&self) -> Option<Moment> {
         self.quorum_regained_at
     }
 
-    /// Updates the breakers from a new census. `before` is the share of live nodes in the previous
-    /// one.
+    /// Updates the breakers' inputs from a new census, the counts over all nodes. It notes a regained quorum, after
+    /// which marks wait, notices an uninstall, and recounts the marks for the pool limits. `before` is the share of
+    /// live nodes in the previous census.
     pub(crate) fn update(
         &mut self,
         now: Moment,
@@ -85,7 +87,8 @@ impl Breakers {
         self.pools.recount(nodes);
     }
 
-    /// Records how many nodes share a cause, and returns the notice if that has just begun.
+    /// Records how many nodes lack proof of life together; `None` while they are few. Such a shared cause suppresses
+    /// the marks of nodes whose pods may still serve. Returns the notice for operators if it has just begun.
     pub(crate) fn set_shared_cause(&mut self, now: Moment, nodes: Option<usize>) -> Option<Notice> {
         // A count that hovers at the limit causes only one notice.
         let is_new = !self.shared_cause_seen_at.is_within(now, IN_TREE_GRACE);
@@ -99,11 +102,15 @@ impl Breakers {
         self.shared_cause
     }
 
+    /// When there last was a shared cause. It suppresses marks for 50 s more, so that the last nodes to recover from it
+    /// are not marked.
     pub(crate) const fn shared_cause_seen_at(&self) -> Option<Moment> {
         self.shared_cause_seen_at
     }
 
-    /// Returns the notices for the breakers that have tripped or reset since the last call.
+    /// Updates which circuit breakers are reported as tripped, and returns a notice to operators for each that has
+    /// tripped or reset since the last call. `warmed_up` says whether this process has run long enough to hear every
+    /// live agent, so that its start is not reported as a lost quorum.
     pub(crate) fn take_notices(
         &mut self,
         now: Moment,
@@ -150,8 +157,8 @@ impl Breakers {
         notices
     }
 
-    /// Finds the tripped breakers that planned work does not explain. That changes no decision, but only those
-    /// page. `own_host` is the node on which this aggregator runs.
+    /// Finds the tripped breakers that would have tripped without the planned outages too. That changes no decision: it
+    /// lets alerts tell maintenance from a real mass failure. `own_host` is the node on which this aggregator runs.
     pub(crate) fn attribute(
         &mut self,
         now: Moment,
@@ -184,16 +191,19 @@ impl Breakers {
         self.unplanned = self.tripped.iter().copied().filter(is_unplanned).collect();
     }
 
-    /// Whether the breaker has tripped only because of planned work.
+    /// Whether the breaker has tripped only because of planned work. Reports to operators use it to tell maintenance
+    /// from a real mass failure; no decision does.
     pub(crate) fn is_planned(&self, breaker: Breaker) -> bool {
         self.tripped.contains(&breaker) && !self.unplanned.contains(&breaker)
     }
 
-    /// Makes [`Self::take_notices`] report every tripped breaker again.
+    /// Makes [`Self::take_notices`] report every tripped breaker again. A new leader needs that, because it dropped its
+    /// notices as a follower.
     pub(crate) fn forget_notices(&mut self) {
         self.tripped.clear();
     }
 
+    /// Which circuit breakers have tripped, and the counts behind them, for the status and the metrics.
     pub(crate) fn status(&self, census: &Census) -> BreakerStatus {
         BreakerStatus {
             quorum: self.tripped.contains(&Breaker::Quorum),

@@ -77,8 +77,8 @@ impl HeartbeatTrack {
         }
     }
 
-    /// Discards earlier Lease reads when a suspicion opens. A change since such a read may predate the
-    /// suspicion, and must not count as a heartbeat.
+    /// Discards earlier Lease reads when new evidence begins, as when a suspicion opens. A change since such a read may
+    /// predate the failure, and must not count as a heartbeat that refutes it.
     pub(crate) fn reset_baseline(&mut self) {
         if let (Lease::Seen { fingerprint, .. }, Some(since)) = (self.lease, self.lease_still_since)
         {
@@ -92,8 +92,9 @@ impl HeartbeatTrack {
         self.failed_at = None;
     }
 
-    /// Restarts the silence after the Lease reads or the Node watch were interrupted. `unseen` is
-    /// the time in which no status report could be observed.
+    /// Restarts the time without a heartbeat after the Lease reads or the Node watch were interrupted, because a
+    /// heartbeat may have been missed. The long timers, such as the last resort's, only skip the `unseen` time, so that
+    /// frequent interruptions cannot postpone them for ever.
     pub(crate) fn restart_silence(&mut self, now: Moment, unseen: Duration) {
         self.series_renewed_at = None;
         self.lease_still_since = None;
@@ -104,6 +105,8 @@ impl HeartbeatTrack {
         self.quiet_since = (self.quiet_since + unseen).min(now);
     }
 
+    /// Records a Node status report of the kubelet. It is a heartbeat, so it refutes earlier evidence and restarts
+    /// every measure of the kubelet's silence.
     pub(crate) fn record_status_report(&mut self, now: Moment) {
         self.last_heartbeat = Some(now);
         self.earlier = None;
@@ -116,8 +119,9 @@ impl HeartbeatTrack {
         }
     }
 
-    /// An echo proves life only at the time of its request, because the watch may lag. But it may
-    /// also have been sent just now, so the silence restarts when it is seen.
+    /// Records an echo as a heartbeat. It refutes only evidence from before its request, because the watch may lag and
+    /// the node may have died since. But it may also have been sent just now, so the kubelet's silence restarts when it
+    /// is seen.
     pub(crate) fn record_echo(&mut self, echo: Echo) {
         self.last_heartbeat = Some(self.last_heartbeat.at_least(echo.asked_at));
         self.earlier = None;
@@ -137,11 +141,13 @@ impl HeartbeatTrack {
         self.asked_at
     }
 
+    /// Whether a read of the node's Lease has been requested and has not ended.
     pub(crate) fn in_flight(&self) -> bool {
         self.asked_at.is_some()
     }
 
-    /// Abandons the read in flight if it has timed out, and returns whether it had.
+    /// Gives up the Lease read in flight if it has timed out, so that a lost read does not block the next one and with
+    /// it the mark. Returns whether it had.
     pub(crate) fn expire(&mut self, now: Moment) -> bool {
         let lost = self
             .asked_at
@@ -153,6 +159,9 @@ impl HeartbeatTrack {
         lost
     }
 
+    /// Records the result of a live read of the Lease. A change since the previous read is a heartbeat, which refutes
+    /// earlier evidence and shows how often the kubelet renews. An unchanged Lease extends its silence. A failed, late
+    /// or outdated read is no evidence either way.
     pub(crate) fn complete_read(&mut self, now: Moment, read: LeaseRead) {
         // A response after the timeout may be arbitrarily old.
         let Some(asked) = self.asked_at.take() else {
@@ -204,7 +213,8 @@ impl HeartbeatTrack {
         self.lease_still_since.get_or_insert(now);
     }
 
-    /// The heartbeat state for evidence that began at `began`.
+    /// Whether a heartbeat has come after `began`, which refutes evidence of a failure from that time. If none has, it
+    /// tells a node without a Lease from one with a silent Lease, for the decision's evidence.
     pub(crate) fn state_since(&self, began: Moment) -> Heartbeats {
         if self.last_heartbeat.is_after(began) {
             return Heartbeats::Moving;
@@ -219,12 +229,14 @@ impl HeartbeatTrack {
         self.last_heartbeat
     }
 
-    /// When a live read last showed a renewal. Unlike a watch, such a read has no lag.
+    /// When a live read last showed a Lease renewal. Unlike a watch, such a read has no lag, so it shows that a
+    /// suspect's kubelet is running even if it does not echo.
     pub(crate) fn last_renewal(&self) -> Option<Moment> {
         self.renewed_at
     }
 
-    /// How long the node has been observed, without interruption, to send no heartbeat.
+    /// How long the node has been observed, without interruption, to send no heartbeat. With a Lease, only the time
+    /// between reads that showed it unchanged counts, so that a Lease that was not read never makes its kubelet silent.
     pub(crate) fn silent_for(&self, now: Moment) -> Duration {
         match (self.lease, self.lease_still_since, self.read) {
             (Lease::Seen { .. }, Some(since), Some((asked, _))) => asked.since(since),
@@ -233,36 +245,42 @@ impl HeartbeatTrack {
         }
     }
 
-    /// Whether the node has sent no heartbeat for two heartbeat periods.
+    /// Whether the node has sent no heartbeat for two heartbeat periods, 21 s with default Leases. Its kubelet then
+    /// counts as silent even without a heartbeat request.
     pub(crate) fn missed_two_periods(&self, now: Moment) -> bool {
         let silent = self.silent_for(now);
         !silent.is_zero() && silent >= self.two_periods()
     }
 
-    /// How much longer reads must show no heartbeat until a working kubelet would have sent one.
+    /// How much longer reads must show no heartbeat until a working kubelet would have sent one. At zero it has missed
+    /// a renewal, which is its chance to object if no heartbeat request reached it.
     pub(crate) fn renewal_overdue_in(&self, now: Moment) -> Duration {
         (self.period() + RENEWAL_MARGIN).saturating_sub(self.silent_for(now))
     }
 
-    /// Whether the node has a Lease that a live kubelet renews within `time`.
+    /// Whether a live kubelet would renew the node's Lease within `time`; an unread Lease counts as a default one. The
+    /// judge can then wait for a renewal to see whether the kubelet lives, instead of relying on heartbeat requests.
     pub(crate) fn renews_within(&self, time: Duration) -> bool {
         self.two_periods() <= time * SILENT_PERIODS
     }
 
-    /// Whether the node has a default Lease, and reads show that it has missed a renewal.
+    /// Whether the node has a default Lease, and reads show that it has missed a renewal. An unanswered heartbeat
+    /// request then counts as evidence even if a live kubelet might not have echoed it.
     pub(crate) fn missed_default_renewal(&self) -> bool {
         let is_overdue = |(asked, _)| self.silent_for(asked) >= RENEWAL_SEEN_WITHIN;
         self.renews_within(RENEWAL_SEEN_WITHIN) && self.read.is_some_and(is_overdue)
     }
 
-    /// Whether two renewals were seen, or the node has no Lease.
+    /// Whether the time between heartbeats is known: two renewals were seen, or the node has no Lease. Until then a
+    /// Lease may be renewed more slowly than its duration implies, so it must stay unchanged for longer before its node
+    /// is marked by heartbeats alone.
     pub(crate) fn period_is_known(&self) -> bool {
         !self.renewed_after[0].is_zero() || self.lease == Lease::Absent
     }
 
-    /// Two heartbeat periods, by the observed renewals if they are slower than the Lease implies: a
-    /// client other than a kubelet may renew at any rate. At least [`HEARTBEAT_UNSEEN`] until two
-    /// renewals were seen.
+    /// The least time without a heartbeat before a node is marked by heartbeats alone: two periods, by the observed
+    /// renewals if they are slower than the Lease implies. A client other than a kubelet may renew at any rate, so it
+    /// is at least [`HEARTBEAT_UNSEEN`] until two renewals were seen.
     pub(crate) fn two_observed_periods(&self) -> Duration {
         let [last, before] = self.renewed_after;
         match self.lease {
@@ -274,23 +292,26 @@ impl HeartbeatTrack {
         }
     }
 
-    /// Whether no heartbeat was seen for longer than the status report period, so that the Lease
-    /// should be read.
+    /// Whether no heartbeat was seen for longer than a kubelet normally takes between status reports. The leader then
+    /// reads the Lease, to find a kubelet that has stopped although its agent reports no failure.
     pub(crate) fn status_is_overdue(&self, now: Moment) -> bool {
         now.since(self.last_heartbeat.at_least(self.status_still_since)) >= STATUS_REPORT_PERIOD
     }
 
-    /// Since when no heartbeat has come, without the time in which none could be seen.
+    /// Since when no heartbeat has come, without the time in which none could be seen. The last resort's 15 minutes
+    /// count from then.
     pub(crate) const fn quiet_since(&self) -> Moment {
         self.quiet_since
     }
 
-    /// Whether no heartbeat was seen for so long that only the Lease can explain it.
+    /// Whether no heartbeat was seen for [`QUIET_AFTER`], which is longer than default status reports are apart. The
+    /// leader then reads the Lease, so that the last resort applies only to a kubelet that does not renew it either.
     pub(crate) fn is_quiet(&self, now: Moment) -> bool {
         now.since(self.last_heartbeat.at_least(self.quiet_since)) >= QUIET_AFTER
     }
 
-    /// Whether the kubelet is due to renew a Lease, as far as its last read shows.
+    /// Whether the last read showed a Lease that the kubelet is still expected to renew. Only then are missing
+    /// heartbeats alone a sign of failure, because a kubelet without a Lease may report at any rate.
     pub(crate) const fn uses_lease(&self) -> bool {
         matches!(
             self.lease,
@@ -301,8 +322,8 @@ impl HeartbeatTrack {
         )
     }
 
-    /// Whether there is no Lease, or two reads show no renewal. They span its period, unless that is so long
-    /// that the Lease is no heartbeat.
+    /// Whether there is no Lease, or two reads show no renewal. The reads span its period, unless that is so long that
+    /// the Lease is no heartbeat. The last resort checks this before it spends a heartbeat request on the kubelet.
     pub(crate) fn lease_has_stopped(&self) -> bool {
         let period = Some(self.period()).filter(|period| *period <= HEARTBEAT_UNSEEN);
         let span = period.map_or(RENEWAL_SEEN_WITHIN, |period| period + RENEWAL_MARGIN);
@@ -311,10 +332,11 @@ impl HeartbeatTrack {
         })
     }
 
-    /// Whether a Lease that was seen to be renewed has missed two of the observed periods.
+    /// Whether a Lease that was seen to be renewed has missed two of the observed periods. A heartbeat was then due, so
+    /// the last resort may mark the node without an unanswered request.
     ///
-    /// Status reports give no such period. A kubelet also reports each change and each start, so even one
-    /// that reports hourly can show any interval.
+    /// Status reports give no such period. A kubelet also reports each change and each start, so even one that reports
+    /// hourly can show any interval.
     pub(crate) fn missed_two_observed_renewals(&self, now: Moment) -> bool {
         self.uses_lease()
             && self.has_renewed_since_report
@@ -322,12 +344,14 @@ impl HeartbeatTrack {
             && self.silent_for(now) >= self.two_observed_periods()
     }
 
-    /// How long the Node has gone without a status report.
+    /// How long the Node has gone without a status report. It only shows operators dead nodes that no detector has
+    /// noticed; no rule reads it.
     pub(crate) fn unreported_for(&self, now: Moment) -> Duration {
         now.since(self.reported_at)
     }
 
-    /// The Lease's fingerprint at the last read; `None` if there is no Lease or it was not read.
+    /// A value that changes with each renewal of the Lease, as of the last read; `None` if there is no Lease or it was
+    /// not read. A decision carries it, and is dropped if a live read before the write shows another.
     pub(crate) fn fingerprint(&self) -> Option<u64> {
         match self.lease {
             Lease::Seen { fingerprint, .. } => Some(fingerprint),
@@ -335,27 +359,29 @@ impl HeartbeatTrack {
         }
     }
 
-    /// When the Lease's next renewal was due, if it has missed two.
+    /// When the first missed renewal of the Lease was due, once two were missed. That ends the node's proof of life,
+    /// even if its agent's self-checks still pass.
     pub(crate) fn lease_overdue_since(&self, now: Moment) -> Option<Moment> {
         let is_stalled = matches!(self.lease, Lease::Seen { .. }) && self.missed_two_periods(now);
         let still_since = self.lease_still_since?;
         is_stalled.then(|| still_since + self.period())
     }
 
-    /// The longest time between two heartbeats of a working kubelet.
+    /// The longest time between two heartbeats of a working kubelet. A silence shorter than that is no missed
+    /// heartbeat.
     pub(crate) fn period(&self) -> Duration {
         self.two_periods() / SILENT_PERIODS
     }
 
-    /// Whether the Lease was read within `time`.
+    /// Whether the Lease was read within `time`, so that a change since that read is still a recent heartbeat.
     pub(crate) fn was_read_within(&self, now: Moment, time: Duration) -> bool {
         self.read.is_some_and(|(_, at)| now.since(at) <= time)
     }
 
-    /// Whether the Lease reads allow a decision now. The latest read must be recent and quick, and
-    /// must have been requested at least `watched` after an earlier one showed the same Lease,
-    /// because a single read cannot show a renewal. Without a Lease one read is enough: the Node
-    /// watch then shows every heartbeat.
+    /// Whether the Lease reads are current enough for a mark, which must not overlook a renewal. The latest read must
+    /// be recent and quick, and must have been requested at least `watched` after an earlier one showed the same Lease,
+    /// because a single read cannot show a renewal. Without a Lease one read is enough: the Node watch then shows every
+    /// heartbeat.
     pub(crate) fn has_fresh_read(&self, now: Moment, watched: Duration) -> bool {
         let Some((asked, answered)) = self.read else {
             return false;
@@ -372,7 +398,8 @@ impl HeartbeatTrack {
             && now.since(asked) <= LEASE_FRESH + LEASE_UNDER_WAY_MAX
     }
 
-    /// Whether to read the Lease now, given the `interval` between reads.
+    /// Whether to read the Lease now: the last read is `interval` old, none is in flight, and none has just failed.
+    /// That limits the load on the API server while the judge watches for a renewal.
     pub(crate) fn read_is_due(&self, now: Moment, interval: Duration) -> bool {
         if self.in_flight() || self.failed_at.is_younger(now, LEASE_RETRY) {
             return false;
@@ -381,6 +408,8 @@ impl HeartbeatTrack {
             .is_none_or(|(_, answered)| now.since(answered) >= interval)
     }
 
+    /// Twice the longest time between two heartbeats of a working kubelet, after which it counts as silent. The period
+    /// is that of its Lease, or of its status reports if it may have no Lease. An unread Lease counts as a default one.
     fn two_periods(&self) -> Duration {
         let period = match self.lease {
             // The next heartbeat may be a status report, as without a Lease.

@@ -60,16 +60,20 @@ impl Leadership {
         self.holder_host = host;
     }
 
+    /// The Node that the current leader runs on, if it is known. A follower watches that host, to replace a dead leader
+    /// early.
     pub(crate) const fn holder_host(&self) -> Option<&NodeName> {
         self.holder_host.as_ref()
     }
 
-    /// Whether this aggregator would act on the node's failure: by a mark, or by replacing the leader.
+    /// Whether this aggregator would act on the node's failure: by a mark, or by replacing the leader. A follower polls
+    /// the agents for a quorum only for such a node.
     pub(crate) fn acts_on(&self, node: &NodeName) -> bool {
         self.is_leader() || self.holder_host.as_ref().is_none_or(|host| host == node)
     }
 
-    /// Records the election's result, and returns whether it is a change.
+    /// Records whether this aggregator leads, and returns whether that is a change. A new leader's waits count from
+    /// `now`, because its view may be stale.
     pub(crate) fn set_leader(&mut self, now: Moment, leads: bool) -> bool {
         let changes = leads != self.is_leader();
         if changes {
@@ -79,28 +83,35 @@ impl Leadership {
         changes
     }
 
-    /// Restarts the wait before stepping down, after a process pause.
+    /// Restarts the wait before a leader without a quorum steps down. After a stall of this process, it may only have
+    /// missed the agents' messages.
     pub(crate) fn restart_minority_timer(&mut self) {
         self.minority_since = None;
     }
 
+    /// Records the share of nodes that another aggregator sees alive. In a partition, that lets the aggregator on the
+    /// larger side lead.
     pub(crate) fn record_view(&mut self, now: Moment, peer: MemberKey, seen: SeenShare) {
         if peer != self.me {
             self.peer_views.insert(peer, (seen, now));
         }
     }
 
+    /// Forgets what a departed aggregator saw, so that this one neither steps down nor stays out of the election for
+    /// it.
     pub(crate) fn forget_view(&mut self, peer: MemberKey) {
         self.peer_views.remove(&peer);
     }
 
-    /// Records that the mesh lost an aggregator that did not leave gracefully.
+    /// Records that the mesh lost an aggregator that did not leave gracefully. It may be alive beyond a partition, so a
+    /// leader without a quorum may step down for it, and its zone may have to confirm a mass failure.
     pub(crate) fn lose_peer(&mut self, now: Moment, host: Option<NodeName>) {
         self.lost_hosts.extend(host.map(|host| (host, now)));
         self.peer_lost_at = Some(now);
     }
 
-    /// Keeps a lost host while it is unreachable, because it may be beyond a partition.
+    /// Forgets the hosts of lost aggregators after [`HEARD_WITHIN`], unless peers still miss them. Such a host may be
+    /// alive beyond a partition, so its zone may still have to confirm a mass failure.
     pub(crate) fn expire_lost_hosts(&mut self, now: Moment, nodes: &Nodes) {
         self.lost_hosts.retain(|name, lost| {
             let host = nodes.get(name);
@@ -108,21 +119,24 @@ impl Leadership {
         });
     }
 
+    /// The hosts of the aggregators that the mesh lost. They may be alive beyond a partition, so their zones may have
+    /// to confirm a mass failure.
     pub(crate) fn lost_hosts(&self) -> impl Iterator<Item = &NodeName> {
         self.lost_hosts.keys()
     }
 
-    /// Whether this aggregator, which sees the share `mine`, may run for leader. A sitting leader
-    /// leaves only by [`Self::check_step_down`], because a peer's larger view may just be older.
+    /// Whether this aggregator, which sees the share `mine` of the nodes alive, may run for leader. It may not if it
+    /// lacks a majority and another sees more, so that the larger side of a partition leads. A sitting leader leaves
+    /// only by [`Self::check_step_down`], because a peer's larger view may just be older.
     pub(crate) fn may_run_for_leader(&self, now: Moment, mine: SeenShare) -> bool {
         self.is_leader() || mine.is_majority() || self.better_view(now, mine).is_none()
     }
 
-    /// Returns the reason to step down now, if the leader has seen a minority for long enough and
-    /// another aggregator may see a majority.
+    /// Returns the reason to step down now, if the leader has seen a minority for long enough and another aggregator
+    /// may see a majority. The quorum breaker suppresses this leader's marks, and would not suppress that one's.
     ///
-    /// A failover to another minority would only lose time: half of the nodes may really be dead, and the
-    /// successor's waits begin again.
+    /// A failover to another minority would only lose time: half of the nodes may really be dead, and the successor's
+    /// waits begin again.
     pub(crate) fn check_step_down(
         &mut self,
         now: Moment,
@@ -158,8 +172,9 @@ impl Leadership {
         Some(reason)
     }
 
-    /// The largest share that another aggregator sees, if it exceeds `mine`. A view from before
-    /// the leader lost its majority says nothing about that loss.
+    /// The largest share of live nodes that another aggregator has recently reported, if it exceeds `mine`. That
+    /// aggregator would be the better leader in a partition. A report from before the leader lost its majority says
+    /// nothing about that loss.
     fn better_view(&self, now: Moment, mine: SeenShare) -> Option<SeenShare> {
         self.peer_views
             .values()
@@ -169,7 +184,8 @@ impl Leadership {
             .reduce(|best, seen| if seen.exceeds(best) { seen } else { best })
     }
 
-    /// Whether other aggregators exist, or did until the mesh lost them, and none was heard recently.
+    /// Whether other aggregators exist, or did until the mesh lost them, and none was heard recently. A leader without
+    /// a majority then steps down, because they may be on the larger side of a partition.
     fn is_isolated(&self, now: Moment, world: &World) -> bool {
         let lost = self.peer_lost_at.is_within(now, AGGREGATOR_REMEMBERED);
         let aggregators = world.aggregators.iter();

@@ -27,7 +27,8 @@ pub(crate) struct NodeEchoTrack {
 }
 
 impl NodeEchoTrack {
-    /// Applies an update from the Node watch, and returns the echo if there is a new one.
+    /// Applies an update from the Node watch, and returns the echo if there is a new one. A heartbeat request through
+    /// the Node is open while the Node shows it. The kubelet echoes by resetting that field, which shows that it lives.
     pub(crate) fn update(&mut self, now: Moment, route: NodeRoute) -> Option<Echo> {
         self.is_allowed = route != NodeRoute::Off;
         if route == NodeRoute::Requested {
@@ -44,23 +45,28 @@ impl NodeEchoTrack {
         self.echo
     }
 
-    /// When this aggregator sent a request that no echo has followed.
+    /// When this aggregator sent its latest request through the Node, if no echo has come since. Unlike `open_since`,
+    /// it includes a request that failed or that the watch has not shown.
     pub(crate) fn unechoed(&self) -> Option<Moment> {
         let is_later = |sent_at: &Moment| self.echo.is_none_or(|echo| *sent_at >= echo.seen_at);
         self.sent_at.filter(is_later)
     }
 
-    /// Like [`Self::unechoed`], but a repeat does not count. A stalled watch shows none of them.
+    /// When this aggregator sent the first of its requests through the Node that have had no echo. The kubelet's wait
+    /// counts from then: a stalled watch shows none of the repeats, which would otherwise postpone the mark for ever.
     pub(crate) fn unechoed_since(&self) -> Option<Moment> {
         self.unechoed().map(|_| self.first_sent_at)
     }
 
-    /// Since when a request that did not fail has had no echo.
+    /// Since when a request through the Node that did not fail has had no echo. The kubelet's time to answer counts
+    /// from then, before a host that still answers is marked.
     pub(crate) fn pending_since(&self) -> Option<Moment> {
         let sent_at = self.unechoed_since().filter(|_| !self.is_denied);
         self.open_since.or(sent_at)
     }
 
+    /// The kubelet's minor version, if it is newer than those tested and no kubelet of it has answered a request
+    /// through its Node. Such a version may ignore these requests, so its missing echo is no evidence.
     pub(crate) const fn unproven_minor(&self) -> Option<u8> {
         self.unproven_minor
     }
@@ -69,30 +75,37 @@ impl NodeEchoTrack {
         self.unproven_minor = minor;
     }
 
+    /// Whether heartbeat requests through this Node are turned on.
     pub(crate) const fn is_allowed(&self) -> bool {
         self.is_allowed
     }
 
-    /// Whether requests are failing now.
+    /// Whether requests through the Node are failing now, as when a webhook denies them. A mark then does not wait for
+    /// an answer by this route.
     pub(crate) fn is_denied(&self, now: Moment) -> bool {
         self.is_denied && self.sent_at.is_within(now, HEARD_WITHIN)
     }
 
+    /// When the Node watch first showed the accepted heartbeat request that is still unanswered.
     pub(crate) const fn open_since(&self) -> Option<Moment> {
         self.open_since
     }
 
-    /// When the latest request was sent or seen, regardless of its outcome.
+    /// When the latest request through the Node was sent or seen, regardless of its outcome. The leader spaces its
+    /// requests by it, and tells whether a suspect has been asked yet.
     pub(crate) fn asked_at(&self) -> Option<Moment> {
         let echoed = self.echo.map(|echo| echo.asked_at);
         latest([self.sent_at, self.open_since, echoed])
     }
 
+    /// Whether the kubelet has echoed a request through its Node that was made at or after `since`, which proves that
+    /// it lived after that time.
     pub(crate) fn echoed_since(&self, since: Moment) -> bool {
         self.echo.is_some_and(|echo| echo.asked_at >= since)
     }
 
-    /// Whether the limits for one Node allow a request now. One that failed wrote nothing.
+    /// Whether another heartbeat request may go through this Node now: none is open, and the last is old enough. The
+    /// gap limits writes that every Node watcher sees. A request that failed wrote nothing, so it is repeated sooner.
     pub(crate) fn is_free(&self, now: Moment) -> bool {
         let gap = if self.is_denied {
             ASK_AGAIN_AFTER
@@ -102,6 +115,9 @@ impl NodeEchoTrack {
         self.is_allowed && self.open_since.is_none() && !self.asked_at().is_younger(now, gap)
     }
 
+    /// Records that a heartbeat request was sent through the Node. The repeat of an unanswered one keeps the first
+    /// one's time, so that it does not restart the kubelet's wait. The repeat of a denied one counts as denied until
+    /// the watch shows it.
     pub(crate) fn request(&mut self, now: Moment) {
         if self.is_denied || self.unechoed().is_none() {
             self.first_sent_at = now;
@@ -110,12 +126,14 @@ impl NodeEchoTrack {
         self.sent_at = Some(now);
     }
 
-    /// Records that the latest request failed, unless the watch has shown that it was stored.
+    /// Records that the latest request through the Node failed, unless the watch has shown that it was stored. The
+    /// kubelet never saw a failed request, so no mark waits for its echo or counts it as unanswered.
     pub(crate) fn fail(&mut self) {
         self.is_denied = self.open_since.is_none() && self.unechoed().is_some();
     }
 
-    /// The state of the latest request. `counts` says whether a missing echo is evidence now.
+    /// The state of the latest heartbeat request through the Node, as shown to operators. `counts` says whether a
+    /// missing echo is evidence now.
     pub(crate) fn status(&self, counts: bool) -> RequestStatus {
         match (self.open_since, self.unechoed(), self.echo) {
             (Some(at), ..) => RequestStatus::Unanswered { at, counts },

@@ -37,12 +37,14 @@ impl Nodes {
         self.by_key.get(&key).copied()
     }
 
-    /// The slot of this very object; `None` if the Node was deleted or re-created.
+    /// The slot of the Node with this name and UID; `None` if it was deleted or re-created. A late result for an old
+    /// Node thus never applies to its successor.
     pub(crate) fn slot(&self, node: &NodeRef) -> Option<Slot> {
         let slot = self.slot_by_name(&node.name)?;
         (self[slot].seen.node == *node).then_some(slot)
     }
 
+    /// The Node with this name and UID; `None` if it was deleted or re-created.
     pub(crate) fn find(&self, node: &NodeRef) -> Option<&Node> {
         self.slot(node).map(|slot| &self[slot])
     }
@@ -88,14 +90,16 @@ impl Nodes {
         self.by_name.values().map(|slot| &self[*slot])
     }
 
-    /// The slots of the nodes that meet a condition, in name order.
+    /// The slots of the nodes that meet a condition, in name order. The caller can then change those nodes in a
+    /// repeatable order.
     pub(crate) fn select(&self, selects: impl Fn(&Node) -> bool) -> Vec<Slot> {
         let mut slots = self.select_unsorted(selects);
         slots.sort_unstable_by_key(|slot| self[*slot].name());
         slots
     }
 
-    /// The slots of the nodes that meet a condition, in storage order.
+    /// The slots of the nodes that meet a condition, in storage order. It saves the sort where the order does not
+    /// matter.
     pub(crate) fn select_unsorted(&self, selects: impl Fn(&Node) -> bool) -> Vec<Slot> {
         let selected = self.entries().filter(|(_, node)| selects(node));
         selected.map(|(slot, _)| slot).collect()

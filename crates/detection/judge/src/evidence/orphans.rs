@@ -22,7 +22,8 @@ pub(crate) struct Orphans {
 }
 
 impl Orphans {
-    /// Starts to watch the agent of a deleted Node, if it was running.
+    /// Starts to watch the agent of a deleted Node, if it was running. Operators are warned if it keeps running,
+    /// because its kubelet does not register again and its pods run on unseen.
     pub(crate) fn watch(&mut self, now: Moment, node: &Node) {
         if node.contact.heard_at().is_none() || node.contact.has_left() {
             return;
@@ -35,7 +36,8 @@ impl Orphans {
         self.agents.insert(node.seen.key, (name, now));
     }
 
-    /// Returns one notice for each agent that is still heard long after its Node was deleted.
+    /// Returns one notice for each agent that is still heard long after its Node was deleted. It warns operators of a
+    /// host whose pods keep running although Kubernetes no longer knows it.
     pub(crate) fn take_notices(&mut self, now: Moment, world: &World) -> Vec<Notice> {
         let mut notices = Vec::new();
         self.agents.retain(|key, (name, deleted)| {
@@ -55,6 +57,7 @@ impl Orphans {
         notices
     }
 
+    /// How many deleted Nodes' agents were not watched because the list was full, for the metrics.
     pub(crate) const fn dropped(&self) -> u64 {
         self.dropped
     }

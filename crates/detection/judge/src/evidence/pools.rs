@@ -21,12 +21,13 @@ struct Counts {
 }
 
 impl Pools {
-    /// Makes sure that the next [`Self::recount`] counts this pool.
+    /// Adds the pool to those that [`Self::recount`] counts, so that its limit on marked nodes can be checked.
     pub(crate) fn register(&mut self, pool: &Pool) {
         self.counts.entry(pool.name.clone()).or_default();
     }
 
-    /// Counts all pools again. Without pools it visits no node.
+    /// Counts each pool's nodes and marked nodes again, for the pool-limit breaker, and drops empty pools. Without
+    /// pools it visits no node.
     pub(crate) fn recount(&mut self, nodes: &Nodes) {
         if self.counts.is_empty() {
             return;
@@ -45,7 +46,8 @@ impl Pools {
         self.counts.retain(|_, counts| counts.nodes > 0);
     }
 
-    /// Counts a mark that was decided after the last [`Self::recount`].
+    /// Counts a mark that was decided after the last [`Self::recount`], so that several marks in one evaluation cannot
+    /// together exceed a pool's limit.
     pub(crate) fn add_mark(&mut self, node: &Node) {
         for pool in node.pools().filter(|pool| uses_limit(node, pool)) {
             if let Some(counts) = self.counts.get_mut(&pool.name) {
@@ -54,7 +56,8 @@ impl Pools {
         }
     }
 
-    /// Whether any of the node's pools would exceed its limit with this node marked.
+    /// Whether any of the node's pools would exceed its limit with this node marked. The pool-limit breaker then
+    /// demands more evidence, which bounds the damage of wrong witnesses.
     pub(crate) fn would_exceed_limit(&self, node: &Node) -> bool {
         let mut pools = node.pools().filter(|pool| uses_limit(node, pool));
         pools.any(|pool| {

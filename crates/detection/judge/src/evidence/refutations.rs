@@ -15,7 +15,8 @@ pub(crate) struct Refutations {
 }
 
 impl Refutations {
-    /// Records that an answer from `subject` refuted these accusers.
+    /// Records that an answer from `subject` proved these members' failure reports false. A member that is wrong about
+    /// too many different nodes is then ignored.
     pub(crate) fn record(&mut self, now: Moment, accusers: &[MemberKey], subject: MemberKey) {
         for accuser in accusers {
             let full = self.by_accuser.len() >= REFUTED_ACCUSERS_MAX;
@@ -31,7 +32,9 @@ impl Refutations {
         }
     }
 
-    /// Whether to ignore the accuser's failure reports, in a cluster of `monitored` nodes.
+    /// Whether to ignore the accuser's failure reports, because they were recently false for more than [`REFUTED_MAX`]
+    /// nodes or half of the `monitored` ones. A member that accuses every node must neither trip the circuit breakers
+    /// nor keep the verifiers busy.
     pub(crate) fn distrusts(&self, now: Moment, accuser: MemberKey, monitored: usize) -> bool {
         self.by_accuser.get(&accuser).is_some_and(|subjects| {
             let recent = subjects
@@ -41,6 +44,7 @@ impl Refutations {
         })
     }
 
+    /// Forgets the accuser whose latest false report is the oldest, to keep the map bounded.
     fn evict_oldest(&mut self) {
         let accusers = self.by_accuser.iter();
         let oldest = accusers.min_by_key(|(_, subjects)| subjects.last().map(|(_, at)| *at));

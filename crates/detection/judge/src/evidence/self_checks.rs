@@ -55,7 +55,9 @@ pub(crate) struct ProofCheck {
 }
 
 impl SelfChecks {
-    /// Records a report that was made at `at`.
+    /// Records the agent's self-checks from `at`: of the kubelet's health endpoint, its serving port, and the path to
+    /// the API server. A passed report can be proof of life. A failed one ends that proof, and dates the failure for
+    /// the rules. A report that arrives out of order is ignored.
     pub(crate) fn record(&mut self, at: Moment, healthz: Check, port: Check, api: Check) {
         if self.reported_at.is_some_and(|known| known >= at) {
             return;
@@ -90,15 +92,19 @@ impl SelfChecks {
         self.api_fails_since
     }
 
+    /// When the agent last reported that it cannot reach the API server. During a shared cause, a recent failure delays
+    /// the mark of a dead kubelet, which the control plane may have caused.
     pub(crate) const fn api_failed_at(&self) -> Option<Moment> {
         self.api_failed_at
     }
 
+    /// Whether the agent reports that its kubelet fails, or that it cannot reach the API server.
     pub(crate) const fn is_failing(&self) -> bool {
         self.kubelet_fails_since.is_some() || self.api_fails_since.is_some()
     }
 
-    /// Forgets failures that the agent no longer reports, because they may have ended.
+    /// Forgets failed self-checks once the agent has stopped reporting. They may have ended since, so they must not
+    /// lead to a mark.
     pub(crate) fn expire(&mut self, now: Moment) {
         let outdated = |at: Moment| now.since(at) > HEARD_WITHIN + Duration::from_secs(5);
         if self.reported_at.is_some_and(outdated) {
@@ -111,7 +117,9 @@ impl SelfChecks {
 }
 
 impl ProofCheck {
-    /// Records an answer. Its ages count from `now`.
+    /// Records an agent's report of its proof check: how long ago it last `passed`, and for how long it has been
+    /// `failing`. A pass is proof of life, and a later failure ends that proof. A failure keeps its start across
+    /// restarts of the agent, so that they do not postpone the mark.
     pub(crate) fn record(
         &mut self,
         now: Moment,
@@ -126,12 +134,15 @@ impl ProofCheck {
         self.failing_since = failing.map(|age| earlier.unwrap_or(now.before(age)));
     }
 
+    /// Records a restart of the agent, if its proof check has ever passed. Two in quick succession are a crash loop, in
+    /// which a passed check is proof of life only briefly.
     pub(crate) fn record_restart(&mut self, now: Moment) {
         self.restarts = [self.passed_at.and(Some(now)), self.restarts[0]];
     }
 
-    /// When the latest pass expires early, because the agent has been in a crash loop after `since`.
-    /// Its next crash may come before any peer observes it.
+    /// When the latest passed proof check stops being proof of life, if the agent has been in a crash loop after
+    /// `since`. Its next crash may come before any peer observes it, and a failure of the kubelet would then go
+    /// unreported.
     pub(crate) fn expires_early(&self, since: Moment) -> Option<Moment> {
         let (passed, [latest, earlier]) = (self.passed_at?, self.restarts);
         let (latest, earlier) = latest.zip(earlier)?;
@@ -140,8 +151,11 @@ impl ProofCheck {
             .then(|| passed.max(latest) + PROOF_VALID_IN_CRASH_LOOP)
     }
 
-    /// Forgets the check of an agent that reports and no longer answers requests, as after a rollback.
-    /// That takes a recent sign of life, because an agent may also restart before each check times out.
+    /// Forgets the proof check of an agent that sent self-checks at `reported` but has long ignored requests for it, as
+    /// after a rollback. Its self-checks then give proof of life again.
+    ///
+    /// That takes a recent sign of life, `alive`, because the agent of a failed kubelet may also restart before each
+    /// check times out.
     pub(crate) fn expire(&mut self, reported: Moment, alive: Option<Moment>) {
         let is_alive = alive.is_within(reported, ASK_AGAIN_AFTER);
         let is_asked = self.requested_at.is_younger(reported, HEARD_WITHIN);
@@ -152,8 +166,9 @@ impl ProofCheck {
         }
     }
 
-    /// Returns whether to send a request now. A lost one is repeated early, unless the agent has
-    /// stopped answering, as one of the previous release never does.
+    /// Returns whether to ask the agent for its proof check now, and records the request if so. Regular requests keep
+    /// the node's proof of life from expiring. A lost one is repeated early, unless the agent has stopped answering, as
+    /// one of the previous release never does.
     pub(crate) fn take_request(&mut self, now: Moment) -> bool {
         let within = |at: Option<Moment>, age| at.is_younger(now, age);
         let retries = within(self.answered_at, HEARD_WITHIN);
@@ -176,6 +191,7 @@ impl ProofCheck {
         self.failing_since
     }
 
+    /// The state of the proof check, as shown to operators.
     pub(crate) fn status(&self, now: Moment) -> ProofStatus {
         if !self.answered_at.is_within(now, HEARD_WITHIN) {
             ProofStatus::NoAnswer

@@ -119,6 +119,8 @@ pub(crate) struct LastVerdict {
 
 // Transitions.
 impl Node {
+    /// Starts to track a Node, with what the mesh already knows of its agent. No earlier evidence counts against it,
+    /// and a mark that it already shows is adopted.
     pub(crate) fn new(now: Moment, seen: NodeSeen, contact: Contact, profile: Profile) -> Self {
         let (verdict, rule) = match contact.heard_at() {
             Some(_) => (Verdict::Alive, Rule::AgentAnswers),
@@ -179,7 +181,8 @@ impl Node {
         }
     }
 
-    /// Notes whether the Node announces a shutdown. Call it after each change of `seen`.
+    /// Notes whether the Node announces a graceful shutdown, which lets its host be marked sooner once it falls silent.
+    /// A new announcement brings verification forward. Call it after each change of `seen`.
     pub(crate) fn track_shutdown(&mut self, now: Moment) {
         let shutdown = Lifecycle::GracefulNodeShutdownInProgress;
         if self.seen.lifecycle.contains(&shutdown) {
@@ -192,15 +195,16 @@ impl Node {
         }
     }
 
-    /// Notes whether a drain or other planned work may be under way. Call it after each change of `seen`.
+    /// Notes since when a drain or other planned work may be under way, to tell work that preceded a failure from a
+    /// reaction to it. Call it after each change of `seen`.
     pub(crate) fn track_work(&mut self, now: Moment) {
         let is_draining = self.seen.cordoned || self.seen.deleting;
         self.draining_since = is_draining.then(|| self.draining_since.unwrap_or(now));
         self.planned_since = self.seen.plan().map(|_| self.planned_since.unwrap_or(now));
     }
 
-    /// Records that the agent answered a member at `at`. That closes the suspicion, unless a member has
-    /// missed it since. Returns the observers whose reports were false.
+    /// Records that the agent answered a member at `at`. That closes the suspicion, unless a member has missed it
+    /// since. Returns the observers whose reports were false, so that one that is often wrong can be ignored.
     pub(crate) fn hear(&mut self, at: Moment) -> Vec<MemberKey> {
         self.contact.rejoin();
         self.contact.hear(at);
@@ -216,8 +220,8 @@ impl Node {
         refuted.unwrap_or_default()
     }
 
-    /// Records that a verifier last reached the agent at `at`. Successful probes are not reported,
-    /// so the judge learns this only once the verifier is asked.
+    /// Records that a verifier last reached the agent at `at`, so that the silence counts only from then. Successful
+    /// probes are not reported, so the judge learns this only once the verifier is asked.
     pub(crate) fn record_reached(&mut self, at: Moment) {
         if self.contact.packet_at().is_some_and(|known| known >= at) {
             return;
@@ -232,7 +236,8 @@ impl Node {
         }
     }
 
-    /// Returns the node's suspicion, which is opened if there is none.
+    /// Returns the node's suspicion, which is opened if there is none. A new one discards earlier Lease reads, so that
+    /// a renewal from before the failure cannot refute it.
     pub(crate) fn open_suspicion(&mut self, now: Moment) -> &mut Suspicion {
         if self.suspicion.is_none() {
             self.heartbeats.reset_baseline();
@@ -241,14 +246,15 @@ impl Node {
         self.suspicion.get_or_insert_with(|| Suspicion::new(now))
     }
 
-    /// Discards the rounds of the node's suspicion, if it has one, and verifies it again.
+    /// Discards the suspicion's verification rounds, if any, and starts new ones, so that a mark needs fresh witnesses.
     pub(crate) fn restart_rounds(&mut self, now: Moment) {
         if let Some(suspicion) = &mut self.suspicion {
             suspicion.restart_rounds(now);
         }
     }
 
-    /// Restarts every silence after a process pause, and leaves `missed` out of the time windows.
+    /// Restarts the evidence against the node after this process may have missed a sign of life, as in a stall, so that
+    /// the gap marks no live node. Timers such as the node mark delay only skip the `missed` time.
     pub(crate) fn resume(&mut self, now: Moment, missed: Duration) {
         self.resumed_at = Some(now);
         self.restore.void_answer();
@@ -262,7 +268,8 @@ impl Node {
         }
     }
 
-    /// Records since when the node has lacked proof of life; `None` if it has proof.
+    /// Records since when the node has lacked proof of life; `None` if it has proof. The leader asks such a kubelet for
+    /// heartbeats, and the stored time keeps a returning agent from reviving an older proof.
     pub(crate) fn record_missing_proof(&mut self, now: Moment, since: Option<Moment>) {
         let is_new = self.unproven_since.is_none() && since.is_some();
         self.unproven_since = since;
@@ -277,11 +284,14 @@ impl Node {
         }
     }
 
+    /// Records proof that the machine was off at `at`. That ends the node mark delay, and forbids restoring its
+    /// replicas, which did not survive.
     pub(crate) fn prove_off(&mut self, at: Moment) {
         self.proven_off_at = Some(at);
         self.restore = Restore::Forbidden;
     }
 
+    /// Stores the verdict that was reported last and since when it applies, so that only changes are reported.
     pub(crate) fn record_verdict(&mut self, now: Moment, verdict: Verdict, rule: Rule) {
         if self.last.verdict != verdict {
             (self.last.since, self.agent_notice_at) = (now, None);
@@ -323,13 +333,13 @@ impl Node {
         self.suspicion.as_ref().map(Suspicion::opened_at)
     }
 
-    /// When two hosts first confirmed that the node is silent.
+    /// When two hosts first found the node silent. It then counts as failed for the breakers, and is no witness itself.
     pub(crate) fn confirmed_at(&self) -> Option<Moment> {
         self.suspicion.as_ref()?.confirmed_at()
     }
 
-    /// Since when verifiers have found the agent silent, and the kubelet's port at best accepting connections. An
-    /// agent that has left is not silent.
+    /// Since when verifiers have found the agent silent, and the kubelet's port at best accepting connections, for the
+    /// hung-host rule and the hang limit. An agent that has left gracefully is no sign of a hang.
     pub(crate) fn hangs_since(&self) -> Option<Moment> {
         let since = self.suspicion.as_ref()?.accepts_only_since()?;
         (!self.contact.has_left()).then(|| self.contact.heard_at().at_least(since))
@@ -339,17 +349,18 @@ impl Node {
         self.policy.iter().flat_map(|policy| &policy.pools)
     }
 
-    /// Whether the node counts in the census: it had an agent, and is not being removed.
+    /// Whether the node counts for the quorum and the size of a mass failure: it had an agent, and is not being
+    /// removed.
     pub(crate) fn is_monitored(&self, now: Moment) -> bool {
         !self.seen.deleting && self.had_agent(now)
     }
 
-    /// Whether an agent was heard within a day, and no label says that the node runs none.
+    /// Whether an agent was heard within a day, and the node has not opted out. Only then is a silent agent evidence.
     pub(crate) fn had_agent(&self, now: Moment) -> bool {
         !self.seen.agentless && self.contact.is_remembered(now)
     }
 
-    /// Whether the agent was heard recently and no member misses it.
+    /// Whether the agent was heard recently and no member misses it, so that the node counts as live for the quorum.
     pub(crate) fn is_alive(&self, now: Moment) -> bool {
         let misses_agent =
             |suspicion: &Suspicion| suspicion.is_accused() || suspicion.host_answered();
@@ -358,12 +369,13 @@ impl Node {
             && self.contact.heard_at().is_within(now, HEARD_WITHIN)
     }
 
-    /// Whether swimlet has marked it, or is about to.
+    /// Whether swimlet has marked it, or is about to. Such a node needs no more heartbeat requests or frequent checks.
     pub(crate) fn is_marked(&self) -> bool {
         shown_mark(&self.seen).is_some() || self.marks.standing().is_some()
     }
 
-    /// Since when its verdict has said that its host or its kubelet is up.
+    /// Since when its verdict has said that its host or its kubelet is up. The pods of a marked Node are left alone
+    /// from then, because its kubelet may be about to revert the mark.
     pub(crate) fn back_since(&self) -> Option<Moment> {
         let is_back = match self.last.verdict {
             // The verdict lags behind a new silence.
@@ -373,13 +385,14 @@ impl Node {
         is_back.then_some(self.last.since)
     }
 
-    /// Whether a drain may have been under way at `time`, and still may be.
+    /// Whether the Node has been cordoned or marked for removal since `time` or earlier. If a drain preceded the
+    /// failure, the first step leaves most pods alone. A cordon that reacts to the failure must not have that effect.
     pub(crate) fn was_draining_at(&self, time: Moment) -> bool {
         self.draining_since.is_some_and(|since| since <= time)
     }
 
-    /// Why its current problem is planned, if it is. `began` is the start of the evidence, where that is known.
-    /// A controller may cordon or remove a node because it has failed.
+    /// The planned work that explains the node's outage to operators, if any. It must predate the outage, because a
+    /// controller may cordon or remove a node that has failed. `began` is the start of the evidence, if known.
     pub(crate) fn plan(&self, began: Option<Moment>) -> Option<Plan> {
         let since = self.planned_since?;
         let is_problem = !matches!(self.last.verdict, Verdict::Alive | Verdict::Unmonitored);
@@ -393,7 +406,7 @@ impl Node {
             .filter(|_| began.is_none_or(|began| since <= began))
     }
 
-    /// Whether an operator expects its outage, or has acknowledged it with a hold.
+    /// Whether its outage is planned or on hold. A breaker that only such nodes trip is reported as planned.
     pub(crate) fn is_excused(&self) -> bool {
         self.seen.hold || self.plan(None).is_some()
     }
@@ -404,33 +417,33 @@ impl Node {
         latest([self.reverting_at, self.outage_ended_at]).is_younger(now, REVERTS_WITHIN)
     }
 
-    /// Whether its host is back, and its kubelet is late in reverting the Node's mark. Only a default Lease then
-    /// shows whether that kubelet runs at all.
-    /// The leader then reads that Lease again, although the node is marked.
+    /// Whether its host is back, and its kubelet is late in reverting the Node's mark. The leader then reads its
+    /// default Lease again, to see whether that kubelet runs at all or its remaining pods must be marked.
     pub(crate) fn owes_revert(&self, now: Moment) -> bool {
         self.has_own_unknown()
             && self.heartbeats.renews_within(RENEWAL_SEEN_WITHIN)
             && (self.back_since()).is_some_and(|since| now.since(since) >= SPARED_FOR / 2)
     }
 
-    /// Whether the Node has swimlet's mark, even if the watch does not show that yet.
+    /// Whether swimlet has set the Node to Unknown, even if the watch does not show that yet. Kubernetes marks no pods
+    /// under that mark, so the leader must.
     pub(crate) fn has_own_unknown(&self) -> bool {
         let is_written = |write: Write| write.state == WriteState::Written;
         shown_mark(&self.seen).is_some() || self.marks.write().is_some_and(is_written)
     }
 
-    /// Whether swimlet has marked it or only its pods, or is about to.
+    /// Whether swimlet has marked it or only its pods, or is about to. Either counts towards its pool's limit.
     pub(crate) fn has_any_mark(&self) -> bool {
         self.is_marked() || self.marks.pods().is_some()
     }
 
-    /// Whether the node has been marked at any time since `since`. The time that its echo took is then
-    /// the length of its outage, and says nothing about the API server.
+    /// Whether the node has been marked at any time since `since`. A slow echo from it then shows the length of its
+    /// outage and not a slow API server, so it must not lengthen other kubelets' waits.
     pub(crate) fn was_down_since(&self, since: Moment) -> bool {
         self.has_any_mark() || self.is_unknown() || self.objections.reverted_at().is_after(since)
     }
 
-    /// Whether the machine was proven off after its last packet and heartbeat.
+    /// Whether the machine was proven off after its last packet and heartbeat. Its Node then skips the node mark delay.
     pub(crate) fn is_proven_off(&self) -> bool {
         let alive_at = self.after_heartbeats(self.earliest_silence_start());
         self.proven_off_at.is_after(alive_at)
@@ -454,14 +467,15 @@ impl Node {
         self.status() == Some(ReadyStatus::Unknown)
     }
 
-    /// When a peer last reached the agent, or the kubelet's port during the open suspicion.
+    /// When a peer last reached the agent, or the kubelet's port during the open suspicion. The host was up then, so an
+    /// unanswered heartbeat request counts only from that time.
     pub(crate) fn reached_at(&self) -> Option<Moment> {
         let tls_answered_at = self.suspicion.as_ref().and_then(Suspicion::tls_answered_at);
         latest([self.contact.heard_at(), tls_answered_at])
     }
 
-    /// Whether the node has announced a shutdown, and nothing contradicts that. A kubelet does so by
-    /// reporting Ready, by reverting a mark, or by running on for [`SHUTDOWN_STALE_AFTER`].
+    /// Whether the node has announced a shutdown, which lets its silent host be marked without a silent kubelet. The
+    /// kubelet voids that by reporting Ready, by reverting a mark, or by running on for [`SHUTDOWN_STALE_AFTER`].
     pub(crate) fn is_shutting_down(&self) -> bool {
         self.shutdown_announced_at.is_some_and(|announced_at| {
             let ran_at = latest([self.reached_at(), self.heartbeats.last_heartbeat()]);
@@ -470,34 +484,36 @@ impl Node {
         })
     }
 
-    /// Whether a member reports the agent silent, and the host has not answered on its kubelet
-    /// port.
+    /// Whether a member reports the agent silent, and the host has not answered on its kubelet port. The whole host may
+    /// then be down, and not only its agent.
     pub(crate) fn is_missed(&self) -> bool {
         let suspicion = self.suspicion.as_ref();
         suspicion.is_some_and(|suspicion| suspicion.is_accused() && !suspicion.host_answered())
     }
 
-    /// Whether reports from this host about `subject` count.
+    /// Whether this host may be a witness against `subject`. It may not against itself, or while it is silent itself,
+    /// because the fault may then be in its own network.
     pub(crate) fn can_accuse(&self, subject: &Self) -> bool {
         self.seen.key != subject.seen.key && self.confirmed_at().is_none()
     }
 
-    /// Whether peers miss the node, and neither a mark nor its kubelet has settled that.
+    /// Whether peers miss the node, and it is neither marked nor shown alive by its kubelet. Such nodes are verified
+    /// first, and their number sets the pace of verification.
     pub(crate) fn is_undecided(&self) -> bool {
         (self.is_missed() || self.confirmed_at().is_some())
             && !self.is_marked()
             && self.objections.cut_off().is_none()
     }
 
-    /// Whether the node failed within the last minute. An unconfirmed failure counts too, so that the
-    /// first node of a mass failure is not marked before the others are confirmed.
+    /// Whether the node failed within the last minute, and so counts towards a mass failure. An unconfirmed failure
+    /// counts too, so that the first node of a mass failure is not marked before the others are confirmed.
     pub(crate) fn failed_recently(&self, now: Moment) -> bool {
         self.confirmed_at().is_within(now, MASS_FAILURE_WITHIN)
             || (self.is_missed() && self.suspected_at().is_within(now, MASS_FAILURE_WITHIN))
     }
 
-    /// Whether the node became unreachable within the last minute, and its kubelet has renewed its
-    /// Lease or echoed since.
+    /// Whether the node became unreachable within the last minute, and its kubelet has renewed its Lease or echoed
+    /// since. That shows a network fault, which makes the evidence against other unreachable nodes weak.
     pub(crate) fn is_cut_off_from_peers(&self, now: Moment) -> bool {
         self.suspected_at().is_some_and(|since| {
             (self.heartbeats.last_renewal().is_after(since) || self.echoed_since(since))
@@ -506,7 +522,8 @@ impl Node {
         })
     }
 
-    /// Whether the node has an open suspicion, a failing self-check, an unfinished write or an order for its pods.
+    /// Whether the judge must apply the rules to the node on every tick, because it has an open suspicion, a failing
+    /// self-check, an unfinished mark, or pods to mark or restore.
     pub(crate) fn needs_evaluation(&self) -> bool {
         self.suspicion.is_some()
             || self.checks.is_failing()
@@ -515,7 +532,8 @@ impl Node {
             || self.restore != Restore::NotNeeded
     }
 
-    /// Whether the sweep can skip a node that does not [need evaluation](Self::needs_evaluation).
+    /// Whether the node is alive, unmarked and not late with heartbeats. The check of all nodes in each second then
+    /// skips it to save CPU time, unless it [needs evaluation](Self::needs_evaluation).
     pub(crate) fn is_steady(&self, now: Moment) -> bool {
         self.last.verdict == Verdict::Alive
             && self.marks.write().is_none()
@@ -525,20 +543,23 @@ impl Node {
             && !self.heartbeats.is_quiet(now)
     }
 
-    /// Moves the start of evidence past the Node's discovery and its kubelet's last heartbeat.
+    /// Moves the start of evidence, `since`, past the Node's discovery and its kubelet's last heartbeat or revert,
+    /// because those cancel all earlier evidence.
     pub(crate) fn after_heartbeats(&self, since: Moment) -> Moment {
         let since = since.max(self.objections.voided_at());
         self.heartbeats.last_heartbeat().at_least(since)
     }
 
-    /// The earliest time from which a silence can count.
+    /// The earliest time from which the host can count as silent: its last packet, or the discovery, heartbeat or
+    /// revert that cancelled earlier evidence. Older failed probes and rounds must not count towards a mark.
     pub(crate) fn earliest_silence_start(&self) -> Moment {
         let voided_at = self.objections.voided_at();
         self.contact.packet_at().at_least(voided_at)
     }
 
-    /// The failure threshold. Flap damping lengthens it, but never beyond the time in which a node
-    /// without witnesses is marked. A node that is rebooted several times does not flap.
+    /// How long the host must be silent before this step's mark. It grows for a node that keeps failing, so that it is
+    /// not marked again and again, but never beyond 46 s. Announced shutdowns, as in repeated reboots, do not count as
+    /// that.
     pub(crate) fn threshold(&self, step: Step, now: Moment) -> Duration {
         let threshold = self.profile.timing(step).threshold;
         if self.is_shutting_down() {

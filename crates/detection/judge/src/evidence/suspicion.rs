@@ -140,14 +140,19 @@ impl Suspicion {
         self.next_round_at
     }
 
+    /// When verification at the full rate began. A node that lacks witnesses a few seconds later is unverifiable.
     pub(crate) const fn fast_since(&self) -> Moment {
         self.fast_since
     }
 
+    /// Since when the kubelet port has refused connections or accepted them without answering. The host is then up, and
+    /// its kubelet may be dead.
     pub(crate) const fn dead_port_since(&self) -> Option<Moment> {
         self.dead_port_since
     }
 
+    /// Since when the kubelet port has accepted connections without answering or refusing one, which suggests a hung
+    /// host.
     pub(crate) const fn accepts_only_since(&self) -> Option<Moment> {
         self.accepts_only_since
     }
@@ -156,35 +161,46 @@ impl Suspicion {
         self.tls_answered_at
     }
 
+    /// The most nodes that have failed together with this one. Several can weaken the evidence, and many require zone
+    /// confirmation.
     pub(crate) const fn extent(&self) -> Extent {
         self.extent
     }
 
+    /// Whether another aggregator has run on the node during this suspicion. Followers then verify it too, so that they
+    /// can replace a dead leader early.
     pub(crate) const fn hosts_aggregator(&self) -> bool {
         self.hosts_aggregator
     }
 
+    /// Records when two hosts first found the node silent. It then counts as failed for the circuit breakers, and is no
+    /// witness against other nodes.
     pub(crate) fn confirm(&mut self, now: Moment) {
         self.confirmed_at.get_or_insert(now);
     }
 
+    /// Raises the recorded size of the failure that this node is part of. It never shrinks, so that a mass failure
+    /// still needs zone confirmation after its first minute.
     pub(crate) fn widen(&mut self, extent: Extent) {
         self.extent = self.extent.max(extent);
     }
 
-    /// Records that another aggregator runs on the node, and returns whether that is new.
+    /// Records that another aggregator runs on the node, and returns whether that is new. Followers verify such a node
+    /// too, so that they can replace a dead leader early.
     pub(crate) fn flag_aggregator(&mut self) -> bool {
         !std::mem::replace(&mut self.hosts_aggregator, true)
     }
 
-    /// Each accuser, with the time of its earliest unanswered probe.
+    /// Each member that gets no answer from the node, with the time of its earliest unanswered probe. These times date
+    /// the start of the silence.
     pub(crate) fn accusers(&self) -> impl Iterator<Item = (MemberKey, Moment)> + '_ {
         self.accusers
             .iter()
             .map(|(key, accuser)| (*key, accuser.since))
     }
 
-    /// The accusers whose own probes fail, and not only those that verification requested.
+    /// The members that reported the node from their own probes, and not only because they were asked to verify it.
+    /// `explain` shows the difference.
     pub(crate) fn reporting_observers(&self) -> impl Iterator<Item = MemberKey> + '_ {
         let reporting_observers = self
             .accusers
@@ -193,25 +209,30 @@ impl Suspicion {
         reporting_observers.map(|(key, _)| *key)
     }
 
+    /// Whether any member's failure report or failed check is still unrefuted. An answer from the agent closes the
+    /// suspicion only if none is.
     pub(crate) fn is_accused(&self) -> bool {
         !self.accusers.is_empty()
     }
 
-    /// Records that `accuser` has had no answer since `since`; the earliest time is kept. Returns
-    /// false if another accuser was evicted.
+    /// Records that `accuser` has had no answer from the node since `since`, which helps to date its silence; the
+    /// earliest time is kept. Returns false if another accuser was evicted to make room.
     pub(crate) fn accuse(&mut self, accuser: MemberKey, since: Moment) -> bool {
         self.note_accuser(accuser, since).1
     }
 
-    /// Like [`Self::accuse`], for an observer's own probes.
+    /// Records an observer's own failure report: it has had no answer since `since`. Unlike a verifier's failed check,
+    /// the report counts against the observer if it proves false. Returns false if another accuser was evicted to make
+    /// room.
     pub(crate) fn record_report(&mut self, accuser: MemberKey, since: Moment) -> bool {
         let (known, room) = self.note_accuser(accuser, since);
         known.is_observer = true;
         room
     }
 
-    /// Evicts the least recently active accuser if the map is full. In a suspicion that lasts for days,
-    /// the first accusers may have left the cluster.
+    /// Adds or updates a member that gets no answer from the node, and keeps its earliest time, which dates the
+    /// silence. Returns its entry, and whether there was room. If not, it evicts the least recently active accuser: in
+    /// a suspicion that lasts for days, the first ones may have left the cluster.
     fn note_accuser(&mut self, accuser: MemberKey, since: Moment) -> (&mut Accuser, bool) {
         let room = self.accusers.len() < ACCUSERS_MAX || self.accusers.contains_key(&accuser);
         if !room {
@@ -232,8 +253,9 @@ impl Suspicion {
         (known, room)
     }
 
-    /// Adds a round. `full` says whether the round that it evicts, if any, was full.
-    /// A round is full if enough witnesses have found the node silent in it.
+    /// Adds a verification round, and schedules the next after `interval`. Only the latest rounds are kept. `full` says
+    /// whether the one that this evicts had enough witnesses, so that it still counts towards the two that a mark
+    /// needs.
     pub(crate) fn open_round(&mut self, round: Round, full: bool, interval: Duration) {
         self.next_round_at = round.asked_at + interval;
         if self.rounds.len() >= ROUNDS_KEPT {
@@ -243,7 +265,8 @@ impl Suspicion {
         self.rounds.push_back(round);
     }
 
-    /// Records which verifiers are asked in this turn.
+    /// Records which verifiers are asked in this turn. Those asked longest ago go first in the next round, so that a
+    /// frozen verifier spoils only one, and an observer that still reaches the node gets its turn.
     pub(crate) fn note_asked(&mut self, verifiers: &[MemberKey], turn: usize) {
         if self.asked.len() + verifiers.len() > ASKED_KEPT {
             // Drop the older half, which probably no longer observes the node.
@@ -255,43 +278,48 @@ impl Suspicion {
         self.asked.extend(verifiers.iter().map(|key| (*key, turn)));
     }
 
-    /// Records that a mark waits only for the quorum check, and resumes verification at the full
-    /// rate.
+    /// Records that a mark waits only for the quorum check, and resumes verification at the full rate. The mark needs a
+    /// round that was sent with a quorum, and would otherwise wait for the next slow one.
     pub(crate) fn await_majority(&mut self, now: Moment) {
         self.awaited_majority_at = Some(now);
         self.verify_by(now + QUORUM_CHECK_EVERY);
     }
 
-    /// Whether a mark was recently waiting only for the quorum check.
+    /// Whether a mark was recently waiting only for the quorum check. The node is then verified at the full rate,
+    /// however old its suspicion is.
     pub(crate) fn awaits_majority(&self, now: Moment) -> bool {
         self.awaited_majority_at
             .is_younger(now, DIRECT_CHECK_INTERVAL)
     }
 
-    /// Keeps the node's previous observers as verifiers when the mesh assigns new ones.
+    /// Keeps the node's previous observers as verifiers when the mesh assigns new ones. They have had a path to the
+    /// node, so they can be witnesses, or may be the only ones that still reach it.
     pub(crate) fn note_observers(&mut self, previous: &[MemberKey]) {
         let unasked = previous.iter().filter(|key| !self.asked.contains_key(key));
         let unasked: Vec<MemberKey> = unasked.copied().collect();
         self.note_asked(&unasked, 0);
     }
 
-    /// The verifiers that were asked about the node, and its previous observers.
+    /// The verifiers that were asked about the node, and its previous observers. They remain candidates for later
+    /// rounds, because one may still reach it.
     pub(crate) fn asked(&self) -> impl Iterator<Item = MemberKey> + '_ {
         self.asked.keys().copied()
     }
 
-    /// The turn in which a verifier was last asked.
+    /// The turn in which a verifier was last asked, so that those asked longest ago can go first in the next round.
     pub(crate) fn asked_last(&self, verifier: MemberKey) -> Option<usize> {
         self.asked.get(&verifier).copied()
     }
 
-    /// The round that the next one will evict, if any.
+    /// The verification round that the next one will evict, if any. The caller checks whether it had enough witnesses,
+    /// so that it still counts afterwards.
     pub(crate) fn next_to_evict(&self) -> Option<&Round> {
         self.rounds.iter().nth_back(ROUNDS_KEPT - 1)
     }
 
-    /// Returns the verifier's findings in a round; `None` if that was evicted. Only verifiers that were
-    /// asked get an entry, which bounds the map.
+    /// The entry in which to record a verifier's results for round `id`, which is created if needed; `None` if that
+    /// round was evicted, so that a late answer is ignored. Only verifiers that were asked get an entry, which bounds
+    /// the map.
     pub(crate) fn findings(&mut self, id: u32, verifier: MemberKey) -> Option<&mut Findings> {
         let round = self.rounds.iter_mut().find(|round| round.id == id)?;
         let empty = Findings {
@@ -301,8 +329,9 @@ impl Suspicion {
         Some(round.answers.entry(verifier).or_insert(empty))
     }
 
-    /// The best response of the kubelet port in the two latest rounds with answers; `None` if there
-    /// are no such rounds.
+    /// The best response that any verifier got from the kubelet port in the two latest rounds with answers; `None` if
+    /// there are no such rounds. It tells a silent host from a dead kubelet and from a missing agent. One response
+    /// outweighs any silence, because it shows that the host is up.
     pub(crate) fn port(&self) -> Option<Port> {
         let answered = self.rounds().filter(|round| !round.answers.is_empty());
         let latest = answered.rev().take(ROUNDS_MIN as usize);
@@ -314,15 +343,15 @@ impl Suspicion {
         self.rounds.iter()
     }
 
-    /// Stops counting evicted rounds, because the silence began later than assumed and they may
-    /// predate it.
+    /// Stops counting evicted verification rounds towards a mark, because the silence began later than assumed and they
+    /// may predate it.
     pub(crate) fn forget_full_rounds(&mut self) {
         self.full_before = 0;
     }
 
-    /// Records that the agent answered a member at `at`, which refutes every earlier accusation and
-    /// the evicted rounds. Returns the observers whose reports were false: none if two hosts had
-    /// confirmed the silence.
+    /// Records that the agent answered a member at `at`, which refutes every earlier accusation and the evicted rounds.
+    /// Returns the observers whose reports were false, so that one that is often wrong can be ignored. None is returned
+    /// if two hosts had confirmed the silence, because that outage was real.
     pub(crate) fn record_answer(&mut self, at: Moment) -> Vec<MemberKey> {
         self.full_before = 0;
         let refuted = self
@@ -333,7 +362,9 @@ impl Suspicion {
         reporting_observers.map(|(accuser, _)| accuser).collect()
     }
 
-    /// Records a packet from the kubelet's port in the round from `asked_at`, which ends the silence.
+    /// Records a response from the kubelet's port in the round from `asked_at`. Even a refusal shows that the host is
+    /// up, so it clears all evidence that the node is unreachable. Anything but a TLS answer starts the time of a dead
+    /// or hung kubelet instead.
     pub(crate) fn record_packet(&mut self, now: Moment, asked_at: Moment, port: Port) {
         // A check that times out may end after a later one that was answered.
         let since = (self.accepts_only_since).unwrap_or(self.tls_answered_at.at_least(asked_at));
@@ -349,44 +380,52 @@ impl Suspicion {
         self.full_before = 0;
     }
 
+    /// Records when the kubelet first answered during this suspicion, on its port or by an echo. An agent that stays
+    /// silent after that is starved or down, so its silence is no sign of a hung host.
     pub(crate) fn record_kubelet_answer(&mut self, now: Moment) {
         self.kubelet_answered_at.get_or_insert(now);
     }
 
-    /// Whether the agent has stayed silent although its kubelet has answered.
+    /// Whether the agent has stayed silent although its kubelet has answered. The hung-host rule then does not apply
+    /// for a minute, because busy pods may only be starving the agent.
     pub(crate) fn has_lost_only_agent(&self, now: Moment) -> bool {
         (self.kubelet_answered_at).is_some_and(|at| now.since(at) >= AGENT_WAKES_WITHIN)
     }
 
+    /// Forgets the kubelet port's TLS answer, because it probably came from a new Node that has taken over the address.
+    /// It must not keep this node from being marked.
     pub(crate) const fn forget_tls_answer(&mut self) {
         self.tls_answered_at = None;
     }
 
-    /// Whether the host answered on its kubelet's port while the agent did not.
+    /// Whether the host answered on its kubelet's port, even by a refusal, while the agent did not. The host is then
+    /// up, so observers' reports about its agent are no sign of a crash.
     pub(crate) fn host_answered(&self) -> bool {
         self.tls_answered_at.is_some() || self.dead_port_since.is_some()
     }
 
+    /// How many evicted verification rounds had enough witnesses. They still count towards the two that a mark needs.
     pub(crate) fn full_before(&self) -> u32 {
         self.full_before
     }
 
-    /// Discards all accusations and rounds after a process pause. The host's own responses, a refusal
-    /// or a TLS answer, are kept.
+    /// Discards all accusations and rounds after a stall of this process, which may have missed the answers that refute
+    /// them. The host's own responses, a refusal or a TLS answer, are kept.
     pub(crate) fn resume(&mut self, now: Moment, missed: Duration) {
         self.confirmed_at = self.confirmed_at.map(|at| (at + missed).min(now));
         self.accusers.clear();
         self.restart_rounds(now);
     }
 
-    /// Discards all rounds and verifies again at the full rate.
+    /// Discards all rounds and verifies again at the full rate, so that the next mark rests on fresh witnesses.
     pub(crate) fn restart_rounds(&mut self, now: Moment) {
         self.rounds.clear();
         self.full_before = 0;
         self.verify_at_full_rate(now);
     }
 
-    /// Discards the rounds if the next one is long overdue, because it might have found a sign of life.
+    /// Discards the verification rounds if the next one is long overdue, as on an overloaded leader. That round might
+    /// have found a sign of life, so the old ones must not mark the node.
     pub(crate) fn expire_rounds(&mut self, now: Moment) {
         if now.since(self.next_round_at) > ANSWER_WITHIN {
             self.rounds.clear();
@@ -394,17 +433,23 @@ impl Suspicion {
         }
     }
 
+    /// Sends the next verification round now, and returns from occasional checks to the full rate, because a mark may
+    /// need witnesses again.
     pub(crate) fn verify_at_full_rate(&mut self, now: Moment) {
         (self.fast_since, self.next_round_at) = (now, now);
     }
 
-    /// Brings the next round forward to `time`.
+    /// Brings the next verification round forward to `time`, so that a mark does not wait for the next occasional
+    /// check.
     pub(crate) fn verify_by(&mut self, time: Moment) {
         self.next_round_at = self.next_round_at.min(time);
     }
 
-    /// Returns to the full rate if a direct check from `asked_at` found the node silent, and returns whether it did. An
-    /// answer that arrives after the next round was sent shows that the node is already verified at that rate.
+    /// Returns to a round every `interval` if an occasional check, sent at `asked_at`, found a host silent that had
+    /// been up without its agent. Its crash is then marked without waiting for more such checks. Returns whether the
+    /// rate changed.
+    ///
+    /// An answer that arrives after the next round was sent shows that the node is already verified at the full rate.
     pub(crate) fn resume_full_rate(&mut self, asked_at: Moment, interval: Duration) -> bool {
         let alive_until = self.tls_answered_at.unwrap_or(self.opened_at);
         let resumes = self.rounds.back().map(Round::asked_at) == Some(asked_at)
@@ -434,6 +479,8 @@ impl Round {
         self.asked_at
     }
 
+    /// Whether this aggregator had a quorum when it sent the round. Otherwise a partition may explain the round's
+    /// witnesses.
     pub(crate) const fn had_quorum(&self) -> bool {
         self.had_quorum
     }
@@ -444,8 +491,11 @@ impl Round {
 }
 
 impl Findings {
-    /// Adds the result at one more address, and returns the port's response if there was one. It counts
-    /// only if the node owns the address, or the certificate names the node.
+    /// Merges a verifier's result for one more address of the node, which decides whether it is a witness. Returns the
+    /// kubelet port's response, if that shows that the host is up.
+    ///
+    /// Silence counts only on a path that had worked, because a firewall may always have blocked it. A response counts
+    /// only if the node owns the address or the certificate names it, so that a reused address hides no dead node.
     pub(crate) fn add(&mut self, check: Check<'_>) -> Option<Port> {
         let (answer, is_own) = (check.answer, check.is_own_address);
         let counts = |had_worked| check.switches.silence_counts(had_worked);
@@ -474,38 +524,44 @@ impl Findings {
         self.is_degraded
     }
 
+    /// Whether the agent stayed silent on a path that had worked. Strong evidence needs this and a lost kubelet port.
     pub(crate) const fn lost_agent(&self) -> bool {
         self.lost_agent
     }
 
-    /// Whether the kubelet port stayed silent at every address, on a path that had worked.
+    /// Whether the kubelet port stayed silent at every address, on a path that had worked. Strong evidence needs this
+    /// and a lost agent.
     pub(crate) fn lost_port(&self) -> bool {
         self.port == Some(Port::Silent)
     }
 
-    /// Whether the verifier is healthy, and has reported on every address.
+    /// Whether the verifier is healthy, and has reported on every address. Only then can it be a witness: a degraded
+    /// one may have lost the answer itself, and the node may yet answer at another address.
     const fn is_conclusive(&self) -> bool {
         !self.is_degraded && self.unchecked == 0
     }
 
-    /// Whether the verifier got no packet from any address, and at least one path had worked
-    /// before.
+    /// Whether the verifier is a witness of a silent host: it got no packet from any address, and at least one path had
+    /// worked before.
     pub(crate) fn is_silence(&self) -> bool {
         self.is_conclusive() && (self.lost_port() || (self.lost_agent && self.port.is_none()))
     }
 
-    /// Whether the host's kernel answered, and neither of the two programs that the verifier had reached before.
+    /// Whether the verifier is a witness for the hung-host rule: the kernel accepted a connection on the kubelet port,
+    /// but neither the kubelet nor the agent answered, although it had reached both before.
     pub(crate) fn is_hang(&self) -> bool {
         let accepts_only = self.lost_kubelet && self.port == Some(Port::AcceptsOnly);
         self.is_conclusive() && self.lost_agent && accepts_only
     }
 
-    /// Whether the verifier may have had a working path.
+    /// Whether the verifier has or had a working path to the node, or its result cannot tell. One without a path can
+    /// never be a witness, so a mark does not wait for it or its zone.
     pub(crate) fn has_path(&self) -> bool {
         !self.is_conclusive() || self.lost_agent || self.port.is_some()
     }
 
-    /// Whether the host was silent, or its kubelet port refused the connection or never answered it.
+    /// Whether the host was silent, or its kubelet port refused the connection or never answered it. Such a verifier
+    /// counts as a witness of a dead kubelet port.
     pub(crate) fn is_failure(&self) -> bool {
         self.is_silence() || matches!(self.port, Some(Port::Refuses | Port::AcceptsOnly))
     }

@@ -106,6 +106,8 @@ struct Heard {
 }
 
 impl Heard {
+    /// Counts one node towards the quorum's total. For a live one, it keeps when it was first seen and last known
+    /// alive, so that the quorum check can leave out new nodes and old answers.
     fn add(&mut self, node: &Node, alive: bool) {
         self.total += 1;
         if alive {
@@ -114,9 +116,8 @@ impl Heard {
         }
     }
 
-    /// Of the nodes that existed at `began`, returns how many were alive after `since`, and the
-    /// total.
-    /// The quorum check uses this to tell a failed node from a partition of this aggregator.
+    /// Of the nodes that existed at `began`, returns how many were alive after `since`, and the total. The quorum check
+    /// uses this to tell a failed node from a partition of this aggregator.
     fn after(&self, began: Moment, since: Moment) -> (usize, usize) {
         let newer = self.alive_since.after(began);
         let heard = self.proven.after(since);
@@ -136,7 +137,8 @@ struct Moments {
 }
 
 impl Moments {
-    /// The number of timestamps after `at`.
+    /// The number of timestamps after `at`, such as the nodes that have answered since a failure. They are sorted once,
+    /// because the quorum check asks this for every suspect.
     fn after(&self, at: Moment) -> usize {
         let sorted = self.sorted.get_or_init(|| {
             let mut sorted = self.unsorted.clone();
@@ -148,7 +150,8 @@ impl Moments {
 }
 
 impl World {
-    /// The host of a member; `None` if it is neither a known node's agent nor a known aggregator.
+    /// The host of a member, by which witnesses are counted, so that two members on one host are only one. `None` if it
+    /// is neither a known node's agent nor a known aggregator; its reports are then ignored.
     pub(crate) fn host_of(&self, key: MemberKey) -> Option<Host> {
         if let Some(node) = self.nodes.by_key(key) {
             return Some(Host::Node(node.name().clone()));
@@ -168,7 +171,8 @@ impl World {
         self.aggregators.get(&key)?.host.as_ref()
     }
 
-    /// The hosts of the other aggregators, except the host of `me`.
+    /// The hosts of the other aggregators, except the host of `me`. A follower verifies these, so that it can replace a
+    /// dead leader early.
     pub(crate) fn other_aggregator_hosts(&self, me: MemberKey) -> impl Iterator<Item = &NodeName> {
         let own = self.aggregator_host(me);
         let hosts = self
@@ -178,13 +182,16 @@ impl World {
         hosts.filter(move |host| Some(*host) != own)
     }
 
+    /// The zone of a witness's host, for zone confirmation and a decision's evidence; the unknown zone if its Node is
+    /// not known.
     pub(crate) fn zone_of(&self, host: &Host) -> Zone {
         let node = host.name().and_then(|name| self.nodes.get(name));
         node.map(|node| node.seen.zone.clone()).unwrap_or_default()
     }
 
-    /// The host of `member`, if its reports about `subject` count. They do not on the subject's own
-    /// host, or once two hosts find that host silent.
+    /// The host that `member` counts as, if it may be a witness against `subject`. It may not from the subject's own
+    /// host, which does not test the network, or once two hosts find its own host silent, because the fault may then be
+    /// its own.
     pub(crate) fn accusing_host(&self, member: MemberKey, subject: &Node) -> Option<Host> {
         let Some(host) = self.host_node(member) else {
             return self.host_of(member);
@@ -193,8 +200,9 @@ impl World {
             .then(|| Host::Node(host.name().clone()))
     }
 
-    /// Whether an answer from this kubelet address and port is the node's. Every other Node that lists
-    /// it must be a previous owner: Unknown, with an agent that was last heard earlier.
+    /// Whether an answer from this kubelet address and port is the node's. A new machine may reuse a dead node's
+    /// address, and its answers must not keep that node from being marked. So every other Node that lists the address
+    /// must be a previous owner: Unknown, with an agent that was last heard earlier.
     pub(crate) fn owns(&self, node: &Node, socket: SocketAddr) -> bool {
         let is_previous_owner = |other: &Node| {
             let is_later = |at| other.contact.heard_at().is_none_or(|theirs| at > theirs);
@@ -206,7 +214,8 @@ impl World {
             .all(is_previous_owner)
     }
 
-    /// Discards the TLS answers at a new Node's addresses, which were probably its own.
+    /// Discards the TLS answers that other suspected nodes were credited with at a new Node's addresses. They probably
+    /// came from the new machine, and must not make a dead previous owner look alive.
     pub(crate) fn discard_tls_answers(&mut self, new: &NodeSeen) {
         let listing = new
             .kubelets()
@@ -222,12 +231,15 @@ impl World {
         }
     }
 
+    /// Indexes the Node's kubelet addresses, so that [`Self::owns`] notices when two Nodes list the same one.
     pub(crate) fn add_sockets(&mut self, node: &NodeSeen) {
         for socket in node.kubelets() {
             self.sockets.entry(socket).or_default().push(node.key);
         }
     }
 
+    /// Removes the Node's kubelet addresses from the index, so that answers from them can count for another Node that
+    /// lists them.
     pub(crate) fn remove_sockets(&mut self, slot: Slot) {
         let node = &self.nodes[slot].seen;
         for socket in node.kubelets() {
@@ -239,14 +251,17 @@ impl World {
         }
     }
 
-    /// Whether the quorum check polls this node in a cluster of `nodes`. Keys are evenly
-    /// distributed, so the sample barely changes when nodes are added or removed.
+    /// Whether the quorum check polls this node in a cluster of `nodes`. It polls only about [`QUORUM_CHECK_NODES`], to
+    /// bound its traffic. Keys are evenly distributed, so the sample barely changes when nodes are added or removed.
     pub(crate) fn is_sampled(node: &Node, nodes: usize) -> bool {
         let rank = (u128::from(node.seen.key.0) * nodes as u128) >> u64::BITS;
         rank < QUORUM_CHECK_NODES as u128
     }
 
-    /// Takes a census. `population` is [`Census::population`] of the previous one.
+    /// Counts the nodes that are alive, failed, hung, marked or gone, and lists the hosts that can be witnesses. The
+    /// quorum, the other circuit breakers, the hang limit and the number of witnesses needed all rest on these counts.
+    ///
+    /// `population` is [`Census::population`] of the previous census, and sizes the quorum check's sample.
     pub(crate) fn census(&self, now: Moment, population: usize) -> Census {
         let mut census = Census {
             hung: self.hang_marks.len(),
@@ -308,10 +323,10 @@ impl World {
 }
 
 impl Census {
-    /// The share of live nodes among those that existed at `began`.
+    /// The share of live nodes among those that existed when a failure `began`. The quorum breaker suppresses the mark
+    /// unless that is a majority.
     ///
-    /// Newer nodes are excluded, or an autoscaler could turn the small side of a partition into a
-    /// majority.
+    /// Newer nodes are excluded, or an autoscaler could turn the small side of a partition into a majority.
     pub(crate) fn seen_of_nodes_at(&self, began: Moment) -> SeenShare {
         let newer = u32::try_from(self.heard.alive_since.after(began)).unwrap_or(u32::MAX);
         SeenShare {
@@ -320,7 +335,8 @@ impl Census {
         }
     }
 
-    /// The counts that trip breakers, as they would be without the planned outages.
+    /// The counts that trip breakers, as they would be without the planned outages. They show operators whether a
+    /// breaker has tripped only because of maintenance, and change no decision.
     pub(crate) fn without_planned(&self, now: Moment, nodes: &Nodes) -> Self {
         let mut rest = Self {
             monitored: self.monitored,
@@ -352,20 +368,19 @@ impl Census {
         rest
     }
 
-    /// The number of nodes that count towards the quorum.
+    /// The number of nodes that count towards the quorum, which sizes the sample that the quorum check polls.
     pub(crate) fn population(&self) -> usize {
         self.heard.total
     }
 
-    /// Whether most of the nodes that existed at `began` have answered since then, and within
-    /// [`QUORUM_CHECK_FRESH`].
+    /// Whether most of the nodes that existed at `began` have answered since then, and within [`QUORUM_CHECK_FRESH`].
+    /// That keeps a leader on the small side of a partition from marking the large side.
     ///
-    /// A large cluster polls only a sample. Its majority must be statistically significant, unless
-    /// more than half of all nodes were also heard since `began`. Agents are heard every 10 s, and
-    /// sooner as verifiers in a mass failure.
+    /// A large cluster polls only a sample. Its majority must be statistically significant, unless more than half of
+    /// all nodes were also heard since `began`. Agents are heard every 10 s, and sooner as verifiers in a mass failure.
     ///
-    /// The absence of failure reports would not be enough: the small side of a partition has just
-    /// heard the other nodes, and misses them only one by one.
+    /// The absence of failure reports would not be enough: the small side of a partition has just heard the other
+    /// nodes, and misses them only one by one.
     pub(crate) fn has_quorum(&self, began: Moment, now: Moment) -> bool {
         let recently = began.max(now.before(QUORUM_CHECK_FRESH));
         let all_are_asked = self.heard.total <= QUORUM_CHECK_NODES;
@@ -378,42 +393,46 @@ impl Census {
         is_significant || (heard * 2 > of && margin > 0)
     }
 
-    /// The number of hosts that must find `subject` silent: three, or two if fewer other hosts are
-    /// available.
+    /// The number of hosts that must find `subject` silent before witnesses can mark it: three, or two if fewer other
+    /// hosts are available. One is never enough, because its own network may be at fault.
     pub(crate) fn witnesses_needed(&self, subject: &NodeName) -> usize {
         self.listed_hosts(subject)
             .clamp(WITNESSES_MIN, WITNESSES_WANTED)
     }
 
-    /// The number of unsuspected hosts other than `subject`.
+    /// The number of unsuspected hosts other than `subject`, which bounds how many witnesses its mark can wait for.
     pub(crate) fn other_hosts(&self, subject: &NodeName) -> usize {
         self.listed_hosts(subject).max(self.seen.alive as usize)
     }
 
+    /// The number of hosts other than `subject` that could be its witnesses. The list is cut off at a few hosts, so
+    /// this only tells whether three are available or two must do.
     fn listed_hosts(&self, subject: &NodeName) -> usize {
         let own = Host::Node(subject.clone());
         self.hosts.len() - usize::from(self.hosts.contains(&own))
     }
 
-    /// Whether many nodes failed within the last minute, including unconfirmed failures. Older
-    /// failures do not count, however long they last.
+    /// Whether many nodes failed within the last minute, including unconfirmed failures. Their marks then need zone
+    /// confirmation, because a broken link may be the cause. Older failures do not count, however long they last.
     pub(crate) fn is_mass_failure(&self) -> bool {
         is_many(self.failed_recently, self.monitored)
     }
 
-    /// Like [`Self::is_mass_failure`], but counts only confirmed failures. Notices use this.
+    /// Whether two hosts have confirmed the silence of many nodes within the last minute. Only then are operators told
+    /// that the zone-confirmation breaker has tripped, so that unverified reports raise no alarm.
     pub(crate) fn is_confirmed_mass_failure(&self) -> bool {
         is_many(self.silence_confirmed, self.monitored)
     }
 
     /// Whether at least two hosts, and more than a tenth of the monitored nodes, hang or were recently marked for a
-    /// hang.
+    /// hang. No further one is then marked early, so that a storage stall or shifted load does not empty a zone whose
+    /// pods still serve.
     pub(crate) const fn exceeds_hang_limit(&self) -> bool {
         self.hung > 1 && HANG_LIMIT.exceeded_by(self.hung, self.monitored)
     }
 
-    /// Whether the agents were uninstalled rather than restarted. `before` is the previous result:
-    /// once true, it stays so until agents return.
+    /// Whether so many agents have left gracefully that they were uninstalled rather than restarted. Operators are then
+    /// warned, but no mark is suppressed. `before` is the previous result: once true, it stays so until agents return.
     pub(crate) fn all_left(&self, before: bool) -> bool {
         let most = |left| ALL_LEFT_SHARE.exceeded_by(left, self.monitored);
         let all = self.left > 0 && self.seen.of == 0;
@@ -421,7 +440,8 @@ impl Census {
     }
 }
 
-/// Whether `nodes` are more than a tenth of `all`, and at least three.
+/// Whether `nodes` are more than a tenth of `all`, and at least three. So many failures at once suggest a common cause:
+/// it is the threshold of a mass failure and of a shared cause.
 pub(crate) fn is_many(nodes: usize, all: usize) -> bool {
     nodes >= MASS_FAILURE_NODES_MIN && MASS_FAILURE_SHARE.exceeded_by(nodes, all)
 }

@@ -85,13 +85,15 @@ pub(crate) enum Progress {
 }
 
 impl Marks {
+    /// Records a new decision to mark the node, so that its outcome can be tracked and no second one is made meanwhile.
     pub(crate) fn decide(&mut self, write: Write) {
         debug_assert!(self.standing().is_none(), "one decision at a time");
         debug_assert!(write.verdict.reason().is_some() && write.began <= write.at);
         self.write = Some(write);
     }
 
-    /// Records that the Node shows swimlet's mark with this reason. An earlier leader may have made it.
+    /// Records that the Node shows swimlet's mark with this reason. A mark that an earlier leader made is adopted, so
+    /// that this one keeps its verdict and notices its revert.
     pub(crate) fn show(&mut self, now: Moment, reason: &str) {
         let mut verdicts = Verdict::WRITTEN.into_iter();
         let verdict = verdicts.find(|verdict| verdict.reason() == Some(reason));
@@ -107,15 +109,19 @@ impl Marks {
         self.write.get_or_insert(inherited).state = Shown;
     }
 
-    /// Gives up the decision. Its patch may already have been sent, so its outcome still counts.
+    /// Gives up a decision that failed or was withdrawn, and allows a new one after [`DECIDE_ANEW_AFTER`]. Its patch
+    /// may already have been sent, so its outcome still counts.
     pub(crate) fn abandon(&mut self, now: Moment) {
         if let Some(write) = &mut self.write {
             (write.at, write.state) = (now, RetryAt(now + DECIDE_ANEW_AFTER));
         }
     }
 
-    /// Applies the writer's report. Returns the write's new state; `None` if the report is about
-    /// another decision, or only pods were marked.
+    /// Applies the Kubernetes client's outcome for decision `id`. After the first step, the decision becomes the mark
+    /// of the pods, and the Node waits for its delay. After the second, the Node is marked. A failure allows a new
+    /// decision.
+    ///
+    /// Returns the write's new state; `None` if the report is about another decision, or only pods were marked.
     pub(crate) fn complete(
         &mut self,
         now: Moment,
@@ -164,7 +170,8 @@ impl Marks {
         self.write.map(|write| write.state)
     }
 
-    /// Stops waiting for the writer or the Node watch. Returns whether the writer's report was lost.
+    /// Stops waiting for a write's outcome or for the Node watch to show it, so that a lost message does not block the
+    /// node's next mark for ever. Returns whether the outcome was lost.
     pub(crate) fn expire(&mut self, now: Moment) -> bool {
         let is_late = |write: Write| now.since(write.at) >= WRITE_OUTCOME_WITHIN;
         // If the watch never shows the mark, the cached Ready condition counts.
@@ -176,32 +183,38 @@ impl Marks {
         is_lost
     }
 
-    /// Forgets the decision, because the Node is gone or another controller has marked it.
+    /// Forgets the decision, because the Node is gone or another controller has marked it. Nothing is left to write,
+    /// and a later revert must not count as swimlet's false positive.
     pub(crate) fn forget(&mut self) {
         self.write = None;
     }
 
-    /// Ends the mark that a kubelet's status report replaces, and returns it. A write in flight
-    /// fails by its precondition instead.
+    /// Ends the mark that a kubelet's status report has reverted, and returns it, so that a false positive can be
+    /// counted. A write in flight fails by its precondition instead.
     pub(crate) fn revert(&mut self) -> Option<Write> {
         self.end_if(|write| matches!(write.state, Written | Shown | WouldWrite))
     }
 
-    /// Ends a decision that changed no Node, because its evidence has ended. No kubelet would revert it.
+    /// Ends a decision that changed no Node, because it failed or observe mode only reported it, once its evidence has
+    /// ended. No kubelet would revert it, so it would otherwise stay and block the next one.
     pub(crate) fn end_unapplied(&mut self) {
         self.end_if(|write| matches!(write.state, WouldWrite | RetryAt(_)));
     }
 
+    /// Drops the unwritten decision and the mark of the pods, because only the leader may act on them. The next leader
+    /// decides again on its own evidence.
     pub(crate) fn lose_leadership(&mut self) {
         self.end_if(|write| matches!(write.state, Pending | RetryAt(_)));
         self.pods = None;
     }
 
+    /// Removes and returns the decision to mark the node if `ends` accepts it, which allows a new decision.
     fn end_if(&mut self, ends: impl FnOnce(Write) -> bool) -> Option<Write> {
         self.write.take_if(|write| ends(*write))
     }
 
-    /// Lets a decision that observe mode only reported be made again. Returns whether there was one.
+    /// Lets a decision that observe mode only reported be made again, so that a switch to enforce mode marks a node
+    /// that is already down. Returns whether there was one.
     pub(crate) fn change_mode(&mut self, now: Moment) -> bool {
         match &mut self.write {
             Some(write) if write.state == WouldWrite => write.state = RetryAt(now),
@@ -210,7 +223,8 @@ impl Marks {
         true
     }
 
-    /// Forbids marking further pods on the decision that marked the first ones.
+    /// Forbids marking further pods on the decision that marked the first ones, because the judge would not make it
+    /// now, as under a hold or a tripped breaker. Pods that are marked stay so.
     pub(crate) fn stop_marking_pods(&mut self) {
         if let Some(mark) = &mut self.pods {
             mark.is_current = false;
@@ -221,13 +235,16 @@ impl Marks {
         }
     }
 
+    /// Records when the Node's mark first waited only for the leader's view to be current, as after an election. That
+    /// wait counts from then, so that repeated disruptions cannot prevent the mark.
     pub(crate) fn await_settling(&mut self, now: Moment) {
         if let Some(mark) = &mut self.pods {
             mark.settling_since.get_or_insert(now);
         }
     }
 
-    /// Begins the second step, after a fresh read of the Lease has shown this fingerprint.
+    /// Begins the second step, which marks all of the node's pods before its Node. `lease` is the Lease's fingerprint
+    /// from a fresh read, so that a later renewal stops those marks.
     pub(crate) const fn mark_all_pods(&mut self, now: Moment, lease: Option<u64>) {
         if let Some(mark) = &mut self.pods {
             mark.progress = Progress::MarkingAll { since: now };
@@ -235,6 +252,8 @@ impl Marks {
         }
     }
 
+    /// Records the pod controller's progress, which decides whether the Node's mark still waits for its pods. All
+    /// marked ends that wait, a stuck pod starts its timeout, and a pod that is Ready again returns to the first step.
     pub(crate) fn record_pod_report(&mut self, now: Moment, report: PodReport) {
         let Some(mark) = &mut self.pods else {
             return;
@@ -251,17 +270,21 @@ impl Marks {
         }
     }
 
-    /// Leaves a process pause out of the node mark delay.
+    /// Leaves a stall of this process out of the node mark delay, because the host's return could have been missed in
+    /// that time.
     pub(crate) fn skip_pause(&mut self, now: Moment, missed: Duration) {
         if let Some(mark) = &mut self.pods {
             mark.since = (mark.since + missed).min(now);
         }
     }
 
+    /// Ends the mark of the pods and with it the node mark delay, because the node has shown life or its Node is
+    /// Unknown. It changes no pod.
     pub(crate) fn end_pod_mark(&mut self) {
         self.pods = None;
     }
 
+    /// Records an incident in which the node or its pods were marked. Repeated ones lengthen its failure threshold.
     pub(crate) fn record_incident(&mut self, now: Moment) {
         if self.incidents.len() >= INCIDENTS_KEPT {
             self.incidents.remove(0);
@@ -274,38 +297,45 @@ impl Marks {
         self.write
     }
 
-    /// The decision that is queued at the writer.
+    /// The decision that the Kubernetes client has not reported on yet. The judge withdraws it if it would no longer
+    /// make it.
     pub(crate) fn pending(&self) -> Option<Write> {
         self.write.filter(|write| write.state == Pending)
     }
 
-    /// The decision, unless it has failed or was withdrawn.
+    /// The decision to mark the node, unless it has failed or was withdrawn. While there is one, the node counts as
+    /// marked.
     pub(crate) fn standing(&self) -> Option<Write> {
         self.write
             .filter(|write| !matches!(write.state, RetryAt(_)))
     }
 
+    /// The mark of the node's pods, between the first step and the mark of its Node.
     pub(crate) const fn pods(&self) -> Option<PodMark> {
         self.pods
     }
 
-    /// Whether the pods are marked on a decision that still holds.
+    /// Whether the first step has marked the replicas, and its decision is still valid. The node's next decision is
+    /// then that of the second step.
     pub(crate) fn is_marking_pods(&self) -> bool {
         self.pods.is_some_and(|mark| mark.is_current)
     }
 
-    /// Whether the pods are marked because the host hung, and no other rule has marked them since.
+    /// Whether the pods are marked because the host hung, and no other rule has marked them since. Such a mark leads to
+    /// no second step, and lasts until the kubelet answers.
     pub(crate) fn is_marked_as_hung(&self) -> bool {
         self.pods.is_some_and(|mark| mark.decision.is_for_hang)
     }
 
-    /// Whether the second step is marking them.
+    /// Whether the second step is marking all of the node's pods, on a decision that is still valid. The Node's own
+    /// mark waits for that, because Kubernetes marks no pods under swimlet's Unknown.
     pub(crate) fn is_marking_all_pods(&self) -> bool {
         let is_marking_all = |mark: PodMark| matches!(mark.progress, Progress::MarkingAll { .. });
         self.is_marking_pods() && self.pods.is_some_and(is_marking_all)
     }
 
-    /// Whether a decision has yet to show on the Node, or to end.
+    /// Whether a decision has yet to show on the Node, or to end. The judge evaluates the node on every tick until
+    /// then, to finish or withdraw the mark.
     pub(crate) fn is_in_progress(&self) -> bool {
         self.pods.is_some() || self.write.is_some_and(|write| write.state != Shown)
     }
@@ -316,7 +346,8 @@ impl Marks {
         &self.incidents
     }
 
-    /// The factor of flap damping: 2 for a third incident within its window, then 4 and 8.
+    /// The factor that lengthens the failure threshold of a node that keeps failing, so that it is not marked again and
+    /// again: 2 for a third incident within [`DAMPING_WINDOW`], then 4 and 8.
     pub(crate) fn damping(&self, now: Moment) -> u32 {
         let is_recent = |at: &&Moment| now.since(**at) <= DAMPING_WINDOW;
         let this_incident = self.incidents.iter().filter(is_recent).count() + 1;

@@ -27,27 +27,34 @@ pub(crate) enum Restore {
 }
 
 impl Restore {
+    /// Records that the node's replicas may be marked, so that they are restored when its host returns. A restore that
+    /// a restart or a power-off has forbidden stays forbidden.
     pub(crate) const fn record_mark(&mut self) {
         if !matches!(self, Self::Forbidden) {
             *self = Self::AwaitsHost;
         }
     }
 
+    /// Records that replicas were set back to Ready. They are watched for a while from `now`, because their kubelet's
+    /// next report may show that one has failed meanwhile.
     pub(crate) const fn record_restore(&mut self, now: Moment) {
         if matches!(self, Self::Answered { .. } | Self::Restored { .. }) {
             *self = Self::Restored { at: now };
         }
     }
 
-    /// Requires another answer, because the host may have failed again.
+    /// Requires the host to answer a new probe before replicas are restored, because it may have failed again. An old
+    /// answer must not put dead pods back into their Services.
     pub(crate) const fn void_answer(&mut self) {
         if !matches!(self, Self::NotNeeded | Self::Forbidden) {
             *self = Self::AwaitsHost;
         }
     }
 
-    /// Moves on while the host seems to be back. `verified_at` is when the latest probe that it has
-    /// passed was sent. Returns whether to probe it now.
+    /// Advances the restore of replicas while their host seems to be back, and returns whether to probe it now.
+    /// `verified_at` is when the latest probe that it has answered was sent. Only a probe from after its return allows
+    /// the restore, so that an old packet puts no dead pod back into its Service. The restore ends once the kubelet has
+    /// had time to take over.
     pub(crate) fn advance(&mut self, now: Moment, verified_at: Option<Moment>) -> bool {
         let probing = |since| Self::AwaitsAnswer {
             since,
@@ -73,7 +80,8 @@ impl Restore {
         matches!(next, Self::AwaitsAnswer { .. })
     }
 
-    /// Whether the next step is only a round trip or a moment away.
+    /// Whether the restore of replicas waits only for a probe's answer, or for the short pause after it. The judge then
+    /// evaluates the node more often, so that they return to their Services promptly.
     pub(crate) fn is_imminent(self, now: Moment) -> bool {
         match self {
             Self::AwaitsAnswer { .. } => true,
@@ -82,7 +90,9 @@ impl Restore {
         }
     }
 
-    /// The order for the pods of a node that is not being marked.
+    /// What the pod controller is to do with the pods of a node that is not being marked: leave them, wait, or restore
+    /// the marked replicas. A restore waits for [`RESTORE_AFTER`] after the host's answer, in case that came from a
+    /// restarted agent, whose pods may be gone.
     pub(crate) fn order(self, now: Moment) -> PodOrder {
         match self {
             Self::NotNeeded | Self::Forbidden => PodOrder::Leave,
