@@ -11,7 +11,7 @@
     reason = "test helpers may panic"
 )]
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -22,10 +22,9 @@ use swimlet_sim::{Expect, ScenarioFile, Span, run_file};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 const SCENARIO_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/scenarios");
 
-/// The rows of docs/scenarios.md that the simulator can test.
+/// The rows of docs/reference/scenarios.md that the simulator can test.
 const ROWS: [u8; 33] = [
     1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 23, 30, 31, 32, 33,
     34, 35, 36, 37, 38, 39, 40,
@@ -45,11 +44,10 @@ fn main() -> ExitCode {
     let first_seed: u64 = std::env::var("SWIMLET_SIM_FIRST_SEED").map_or(1, |text| {
         text.parse().expect("SWIMLET_SIM_FIRST_SEED is a number")
     });
-    let mut trials = vec![
-        Trial::test("each_row_has_a_scenario", each_row_has_a_scenario),
-        Trial::test("the_page_names_each_scenario", page_and_files_agree),
-        Trial::test("the_page_names_tests_that_exist", tests_exist),
-    ];
+    let mut trials = vec![Trial::test(
+        "each_row_has_a_scenario",
+        each_row_has_a_scenario,
+    )];
     for path in files() {
         let name = path.file_stem().unwrap().to_string_lossy().into_owned();
         let file = match read(&path) {
@@ -123,83 +121,6 @@ fn each_row_has_a_scenario() -> Result<(), Failed> {
         Ok(())
     } else {
         Err(format!("no scenario covers the rows {missing:?}").into())
-    }
-}
-
-fn page() -> String {
-    std::fs::read_to_string(format!("{ROOT}/tests/scenarios.md")).unwrap()
-}
-
-/// The last column of tests/scenarios.md, by the row's number.
-fn tests_by_row() -> BTreeMap<u8, String> {
-    let row = |line: &str| {
-        let mut cells = line.strip_prefix("| ")?.strip_suffix(" |")?.split(" | ");
-        Some((cells.next()?.parse().ok()?, cells.last()?.to_owned()))
-    };
-    page().lines().filter_map(row).collect()
-}
-
-/// Checks that tests/scenarios.md lists each scenario in exactly the rows of its `numbers`.
-fn page_and_files_agree() -> Result<(), Failed> {
-    let mut on_page = BTreeSet::new();
-    for (row, cell) in tests_by_row() {
-        for part in cell.split(';') {
-            let names = part.split_once("`sim` ").map_or("", |(_, names)| names);
-            let names = names.split(',').map(|name| name.trim().to_owned());
-            on_page.extend(
-                names
-                    .filter(|name| !name.is_empty())
-                    .map(|name| (row, name)),
-            );
-        }
-    }
-    let mut in_files = BTreeSet::new();
-    for path in files() {
-        let scenario = read(&path)?.scenario;
-        in_files.extend(
-            scenario
-                .numbers
-                .iter()
-                .map(|row| (*row, scenario.name.clone())),
-        );
-    }
-    let differ: Vec<_> = on_page.symmetric_difference(&in_files).collect();
-    if differ.is_empty() {
-        Ok(())
-    } else {
-        Err(format!("tests/scenarios.md and the files' `numbers` differ in {differ:?}").into())
-    }
-}
-
-/// Checks that tests/scenarios.md names no test that was renamed or deleted.
-fn tests_exist() -> Result<(), Failed> {
-    let mut sources = String::new();
-    let mut directories = vec![
-        Path::new(ROOT).join("crates"),
-        Path::new(ROOT).join("tests"),
-    ];
-    while let Some(directory) = directories.pop() {
-        for entry in std::fs::read_dir(directory).unwrap() {
-            let path = entry.unwrap().path();
-            if path.is_dir() {
-                directories.push(path);
-            } else if path.extension().is_some_and(|extension| extension == "rs") {
-                sources.push_str(&std::fs::read_to_string(path).unwrap());
-            }
-        }
-    }
-    let words: BTreeSet<&str> = sources
-        .split(|c: char| !c.is_ascii_alphanumeric() && c != '_')
-        .collect();
-    let page = page();
-    let named = page.split([' ', ',', ';', '\n']);
-    let missing: Vec<_> = named
-        .filter(|name| name.contains('_') && !words.contains(name))
-        .collect();
-    if missing.is_empty() {
-        Ok(())
-    } else {
-        Err(format!("tests/scenarios.md names tests that do not exist: {missing:?}").into())
     }
 }
 

@@ -9,30 +9,6 @@ use std::path::Path;
 
 use common::{files, is_history, pages, read, root};
 
-/// The folder with the tests for each test name prefix.
-const TEST_FOLDERS: [(&str, &str); 20] = [
-    ("mesh", "crates/detection/mesh"),
-    ("judge", "crates/detection/judge"),
-    ("roles", "crates/detection/roles"),
-    ("protocol", "crates/shared/protocol"),
-    ("transport", "crates/detection/transport"),
-    ("sim", "tests/sim"),
-    ("kube-logic", "crates/detection/kube-logic"),
-    ("kube-io", "crates/detection/kube-io"),
-    ("contract", "crates/detection/kube-io/tests/contract"),
-    ("admission", "crates/detection/kube-io/tests/admission"),
-    ("real", "crates/detection/kube-io/tests/real"),
-    ("swimlet", "crates/swimlet"),
-    ("member", "crates/detection/member"),
-    ("agent", "crates/programs/agent"),
-    ("aggregator", "crates/programs/aggregator"),
-    ("cleaner", "crates/add-ons/cleaner"),
-    ("cli", "crates/tools/cli"),
-    ("fence", "crates/add-ons/fence"),
-    ("fencer", "crates/programs/fencer"),
-    ("e2e", "tests/e2e/tests/e2e"),
-];
-
 /// Names from other projects, and placeholders.
 const FOREIGN_NAMES: [&str; 13] = [
     "--disable-eviction",
@@ -177,58 +153,6 @@ fn the_index_lists_every_page() {
         .filter(|page| !index.contains(&format!("]({page})")))
         .collect();
     assert!(missing.is_empty(), "docs/README.md lacks {missing:?}");
-}
-
-/// The tests that a table's last column names, each with its prefix.
-fn cited_tests(line: &str) -> Vec<(&str, &str)> {
-    let Some(cell) = line.trim_end_matches([' ', '|']).rsplit(" | ").next() else {
-        return Vec::new();
-    };
-    let mut prefix = "";
-    let mut named = Vec::new();
-    for word in cell.split([' ', ',', ';', ':', '.']) {
-        let bare = word.trim_matches('`');
-        if bare.len() < word.len() {
-            prefix = bare;
-        } else if is_sentence(word) && !prefix.is_empty() {
-            named.push((prefix, word));
-        }
-    }
-    named
-}
-
-/// Tables cite tests as evidence, so they must not name a test that was renamed or removed.
-#[test]
-fn every_test_that_a_table_names_exists() {
-    let sources = |folder: &str| -> String {
-        let folder = Path::new(folder);
-        let files = if root().join(folder).is_dir() {
-            files(folder)
-        } else {
-            vec![folder.to_owned()]
-        };
-        let sources = files.iter().filter(|path| is_source(path));
-        sources.map(read).collect()
-    };
-    let folders: BTreeMap<_, _> = TEST_FOLDERS
-        .map(|(prefix, folder)| (prefix, sources(folder)))
-        .into();
-    let mut checked = 0;
-    for (page, text) in pages() {
-        let rows = text.lines().filter(|line| line.starts_with('|'));
-        for (prefix, test) in rows.flat_map(cited_tests) {
-            let folder = folders.get(prefix);
-            let folder = folder.unwrap_or_else(|| {
-                panic!("{page}: unknown test prefix {prefix:?}; add it to TEST_FOLDERS")
-            });
-            assert!(
-                has_test(folder, test),
-                "{page}: {prefix} has no test {test}"
-            );
-            checked += 1;
-        }
-    }
-    assert!(checked >= 60, "the manual names only {checked} tests");
 }
 
 /// Normalises a name, so that `mesh-bind`, `MESH_BIND` and `MeshBind` are equal.

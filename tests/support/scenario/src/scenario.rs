@@ -15,7 +15,7 @@ pub struct Scenario {
     pub name: String,
     /// A description of the scenario, in a sentence or two.
     pub shows: String,
-    /// The rows of docs/scenarios.md that the scenario tests.
+    /// The rows of docs/reference/scenarios.md that the scenario tests.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub numbers: Vec<u8>,
     /// The duration of the run after the cluster's setup.

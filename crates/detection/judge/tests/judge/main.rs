@@ -1,5 +1,5 @@
 //! Tests of the judge in a fake cluster with virtual time. Scenario numbers refer to
-//! docs/scenarios.md.
+//! docs/reference/scenarios.md.
 
 #![allow(
     clippy::expect_used,
