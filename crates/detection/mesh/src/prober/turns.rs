@@ -22,7 +22,7 @@ pub(super) enum Window {
 ///
 /// The first turn goes to the widest gap. A later one must suit the peer's other links too. So it
 /// moves only halfway to the middle of its gap, as in DESYNC (Degesys et al., IPSN 2007), and jumps
-/// only to a much wider gap (docs/concepts/probe-scheduling.md).
+/// only to a much wider gap.
 pub(super) fn next(
     now: Moment,
     period: Duration,
