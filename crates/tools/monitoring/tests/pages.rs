@@ -140,7 +140,7 @@ fn links_lead_somewhere() {
     assert!(followed > 100, "only {followed} links were found");
 }
 
-/// The index is also the site's table of contents. The decision records have an index of their own.
+/// The index is also the site's table of contents. `.ci/site` adds the decision records itself.
 #[test]
 fn the_index_lists_every_page() {
     let index = read("docs/README.md");
