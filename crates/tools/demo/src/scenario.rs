@@ -254,7 +254,7 @@ async fn flapping(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
         failed: nodes.into_iter().collect(),
         references: &[
             "kubectl swimlet explain NODE",
-            "docs/operate/README.md#why-was-node-y-not-written",
+            "docs/operate/README.md#why-was-a-node-not-marked",
         ],
         milestones: Vec::new(),
     })
