@@ -454,12 +454,14 @@ pub(crate) const OUTPUTS_MAX: usize = 65_536;
 
 /// The interval between evaluations of open suspicions; new input brings the next one forward.
 pub(crate) const TICK_OPEN: Duration = Duration::from_millis(100);
-/// The minimum time between two evaluations, except for [`TICK_AWAITED`]. Evaluating 2,000 open
-/// suspicions takes a few milliseconds.
+/// The minimum time between two evaluations, except for [`TICK_AWAITED`].
 pub(crate) const TICK_MIN: Duration = Duration::from_millis(50);
 /// The minimum time between two evaluations when few suspicions are open and one gets what it waits for:
 /// its next round, its verifiers' answers or its Lease. Each mark waits for all three in turn.
 pub(crate) const TICK_AWAITED: Duration = Duration::from_millis(10);
+/// The minimum time between two evaluations when many suspects have a mark, and few lack one. Most then only wait for
+/// their Node's delay. Evaluating one takes up to 30 µs, so a lost zone takes a quarter of an aggregator's CPU request.
+pub(crate) const TICK_MARKED: Duration = Duration::from_millis(200);
 /// The maximum number of open suspicions that counts as few. That many add little to the count of all
 /// nodes that each evaluation makes.
 pub(crate) const FEW_SUSPICIONS_MAX: usize = 100;

@@ -7,9 +7,9 @@ use std::sync::OnceLock;
 use swimlet_protocol::{MemberKey, Moment, NodeName, Zone};
 
 use crate::constants::{
-    ALL_LEFT_SHARE, ALL_LEFT_WITHIN, HANG_LIMIT, MASS_FAILURE_NODES_MIN, MASS_FAILURE_SHARE,
-    MASS_FAILURE_WITHIN, QUORUM_CHECK_ERRORS, QUORUM_CHECK_FRESH, QUORUM_CHECK_NODES,
-    WITNESSES_MIN, WITNESSES_WANTED,
+    ALL_LEFT_SHARE, ALL_LEFT_WITHIN, FEW_SUSPICIONS_MAX, HANG_LIMIT, MASS_FAILURE_NODES_MIN,
+    MASS_FAILURE_SHARE, MASS_FAILURE_WITHIN, QUORUM_CHECK_ERRORS, QUORUM_CHECK_FRESH,
+    QUORUM_CHECK_NODES, WITNESSES_MIN, WITNESSES_WANTED,
 };
 use crate::evidence::nodes::{Nodes, Slot};
 use crate::evidence::state::{Contact, Node};
@@ -83,6 +83,8 @@ pub(crate) struct Census {
     pub(crate) left_recently: usize,
     /// The number of nodes that need evaluation, such as those with an open suspicion.
     pub(crate) open: usize,
+    /// How many of them have a mark, if only on their replicas.
+    open_with_mark: usize,
     /// The number of nodes that peers miss, and that are not marked yet.
     pub(crate) undecided: usize,
     /// Hosts whose failure reports count. Only one more node is listed than a verdict needs as
@@ -272,6 +274,7 @@ impl World {
             census.last_heartbeat = census.last_heartbeat.max(node.heartbeats.last_heartbeat());
             if node.needs_evaluation() {
                 census.open += 1;
+                census.open_with_mark += usize::from(node.has_any_mark());
                 census.undecided += usize::from(node.is_undecided());
             }
             // A host that has since failed for good no longer hangs.
@@ -323,6 +326,13 @@ impl World {
 }
 
 impl Census {
+    /// Whether a mass failure is past its first step: many nodes have a mark, and few still wait for one. Frequent
+    /// ticks would then cost much CPU time, and get hardly any replica out sooner.
+    pub(crate) const fn is_mostly_marked(&self) -> bool {
+        self.open_with_mark > FEW_SUSPICIONS_MAX
+            && self.open - self.open_with_mark <= FEW_SUSPICIONS_MAX
+    }
+
     /// The share of live nodes among those that existed when a failure `began`. The quorum breaker suppresses the mark
     /// unless that is a majority.
     ///

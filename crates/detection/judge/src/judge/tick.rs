@@ -11,7 +11,7 @@ use crate::asking::verifiers::rotate;
 use crate::constants::{
     ANSWER_WITHIN, ASK_UNHEARD_AFTER, CONTROL_BURST, DIRECT_CHECK_INTERVAL, ECHO_WITHIN,
     FAST_ROUNDS_FOR, FEW_SUSPICIONS_MAX, HANG_COUNTS_FOR, HEARD_WITHIN, SEVERAL, TICK_IDLE,
-    TICK_OPEN,
+    TICK_MARKED, TICK_OPEN,
 };
 use crate::evidence::nodes::Slot;
 use crate::evidence::state::Node;
@@ -57,6 +57,9 @@ impl Judge {
         };
         self.scheduler.end_tick(next, self.census.open);
         self.scheduler.postpone(self.now + self.delay.pause());
+        if self.census.is_mostly_marked() {
+            self.scheduler.postpone(self.now + TICK_MARKED);
+        }
     }
 
     /// The work that is done once per second.

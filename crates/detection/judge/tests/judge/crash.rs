@@ -71,6 +71,24 @@ fn queued_inputs_are_handled_after_a_tick_that_outlasts_its_gap() {
     }
 }
 
+/// Each tick evaluates every suspicion, and answers arrive all the time.
+#[test]
+fn a_lost_zone_whose_replicas_are_marked_is_evaluated_five_times_a_second() {
+    let mut cluster = FakeCluster::of(330, &["a", "b", "c"], Profile::Default);
+    let zone = cluster.hosts.iter().filter(|(_, host)| host.zone == "c");
+    for name in Vec::from_iter(zone.map(|(name, _)| name.clone())) {
+        cluster.kill(&name);
+    }
+    cluster.run_until(secs(20), |it| it.judge.delayed_nodes().count() == 110);
+    cluster.run(secs(1));
+    let mut ticks = std::collections::BTreeSet::new();
+    for _ in 0..200 {
+        cluster.run(millis(20));
+        ticks.insert(cluster.judge.last_tick());
+    }
+    assert!((15..=21).contains(&ticks.len()), "{} in 4 s", ticks.len());
+}
+
 /// A follower never sends these rounds, so waking for them would waste CPU.
 #[test]
 fn a_follower_does_not_wake_for_rounds() {
