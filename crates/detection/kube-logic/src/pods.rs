@@ -97,6 +97,8 @@ struct Node {
     ready: Option<BTreeSet<PodName>>,
     /// The replicas that are marked, as of the latest pass of the first step.
     replicas: BTreeSet<PodName>,
+    /// Whether its replicas still wait for their pass, although a later order may have replaced that of the first step.
+    awaits_first_step: bool,
     /// Whether any of its pods has been patched, which may yet be stored.
     is_patched: bool,
     refusal: Option<Refusal>,
@@ -144,6 +146,8 @@ impl PodController {
         let node = node.or_insert_with(|| Node::new(self.seed));
         let continues = (node.order, order) == (PodOrder::MarkAll, PodOrder::MarkRemaining);
         (node.order, node.basis) = (order, basis);
+        node.awaits_first_step =
+            order == PodOrder::MarkReplicas || (node.awaits_first_step && order.marks());
         if !continues || node.next != Next::Resync {
             (node.next, node.due) = (Next::Order, Some(now));
             node.backoff.reset();
@@ -211,10 +215,8 @@ impl PodController {
         while now.leads && running < NODES_AT_ONCE {
             let due = |(name, node)| Some((self.pass_due(now, name, node)?, name, node));
             let candidates = self.nodes.iter().filter_map(due);
-            let next = candidates.min_by_key(
-                |(due, _, node)| // All repeats rank alike, so that the retries of refused pods starve none.
-(now.moment.max(*due), node.next.min(Next::Retry), node.order, *due),
-            );
+            let next =
+                candidates.min_by_key(|(due, _, node)| (now.moment.max(*due), node.rank(), *due));
             let Some((due, name, _)) = next else {
                 return;
             };
@@ -333,9 +335,21 @@ impl Node {
             boot_id: None,
             ready: None,
             replicas: BTreeSet::new(),
+            awaits_first_step: false,
             is_patched: false,
             refusal: None,
         }
+    }
+
+    /// Orders the passes that are due, the lowest first. All repeats rank alike, so that the retries of refused pods
+    /// starve none. In a large outage, delays end while replicas still get traffic, and those keep their precedence.
+    fn rank(&self) -> (Next, PodOrder) {
+        let order = if self.awaits_first_step {
+            PodOrder::MarkReplicas
+        } else {
+            self.order
+        };
+        (self.next.min(Next::Retry), order)
     }
 
     /// Schedules the next pass. `peers` is the number of nodes that wait for the same kind of pass.

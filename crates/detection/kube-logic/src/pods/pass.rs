@@ -307,6 +307,7 @@ impl PodController {
             if outcome == PassOutcome::Done {
                 node.backoff.reset();
             }
+            node.awaits_first_step &= outcome == PassOutcome::Interrupted;
             node.schedule(now, next, is_watched, peers);
         }
         let report = match (order, &outcome) {

@@ -599,6 +599,25 @@ fn a_first_step_goes_before_the_second_steps_of_other_nodes() {
 }
 
 #[test]
+fn replicas_that_still_get_traffic_go_first_after_all_delays_have_ended() {
+    let mut cluster = Cluster::new(40, &[("web", 2)]);
+    cluster.admission.insert("web", (secs(1), None));
+    cluster.order(PodOrder::MarkReplicas).run(secs(2));
+    let has_ready = |pods: &BTreeMap<_, Readiness>| pods.values().any(|pod| pod.is_ready());
+    let waiting = cluster.pods.iter().filter(|(_, pods)| has_ready(pods));
+    let waiting = BTreeSet::from_iter(waiting.map(|(node, _)| node.clone()));
+    assert!((1..40).contains(&waiting.len()), "{waiting:?}");
+
+    cluster.log.clear();
+    cluster.order(PodOrder::MarkAll).run(secs(10));
+    let listed = cluster.log.iter().filter_map(|action| match action {
+        Action::List { node, .. } => Some(node.clone()),
+        _ => None,
+    });
+    assert_eq!(BTreeSet::from_iter(listed.take(waiting.len())), waiting);
+}
+
+#[test]
 fn the_pods_of_many_marked_nodes_are_listed_twice_a_second() {
     let mut cluster = Cluster::new(100, &[("web", 1)]);
     cluster
