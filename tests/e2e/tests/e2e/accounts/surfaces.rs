@@ -159,7 +159,11 @@ impl<'a> Surfaces<'a> {
                 .any(|row| row.contains(name) && row.contains(words)),
             "{text}"
         );
-        self.browser.until("#incidents tr", words);
+        self.browser.until("#incidents", words);
+        // The newest row may be that of a time without a leader.
+        let rows = self.browser.text("#incidents");
+        let newest = rows.lines().find(|row| row.contains(name));
+        assert!(newest.is_some_and(|row| row.contains(words)), "{rows}");
         self.browser.until("#state", "No node is down");
         let labels = format!(r#"affected_node="{name}",verdict="{verdict}",state="recovered""#);
         let series = format!("max(swimlet_node_problem_start_time_seconds{{{labels}}})");
