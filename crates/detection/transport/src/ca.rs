@@ -315,6 +315,16 @@ mod tests {
         }
     }
 
+    /// After a rollback, 0.6.0 reads these keys with ring, which accepts only this layout of PKCS #8.
+    #[test]
+    fn a_new_key_holds_its_public_key_and_names_its_curve_once() {
+        const HEAD: &[u8] = b"\x30\x81\x87\x02\x01\x00\x30\x13\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\
+            \x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07\x04\x6d\x30\x6b\x02\x01\x01\x04\x20";
+        let key = new_key(&"test").unwrap();
+        let der = key.serialize_der();
+        assert!(der.starts_with(HEAD) && der.ends_with(key.public_key_raw()));
+    }
+
     #[test]
     fn a_key_that_lost_its_line_breaks_is_not_quoted() {
         let identity: Identity = "spiffe://test/node/a".parse().unwrap();

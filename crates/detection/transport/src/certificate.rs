@@ -4,11 +4,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use rustls::CertificateError;
-use rustls::crypto::ring::cipher_suite::{
+use rustls::crypto::aws_lc_rs::cipher_suite::{
     TLS13_AES_128_GCM_SHA256, TLS13_AES_256_GCM_SHA384, TLS13_CHACHA20_POLY1305_SHA256,
 };
-use rustls::crypto::ring::kx_group::{SECP256R1, X25519};
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::aws_lc_rs::kx_group::{SECP256R1, X25519};
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use swimlet_protocol::{Identity, UidHash};
 use x509_parser::extensions::GeneralName;
@@ -17,9 +17,8 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::event::Refusal;
 
-/// The shared crypto provider. It prefers AES-128-GCM, the cheapest suite on CPUs with AES
+/// The crypto provider of links and enrolment. It prefers AES-128-GCM, the cheapest suite on CPUs with AES
 /// instructions, and X25519, the cheapest key exchange.
-#[expect(deprecated, reason = "ring is the one TLS provider (deny.toml)")]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: OnceLock<Arc<CryptoProvider>> = OnceLock::new();
     PROVIDER
@@ -30,9 +29,9 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
                     TLS13_AES_256_GCM_SHA384,
                     TLS13_CHACHA20_POLY1305_SHA256,
                 ],
-                // A kubelet in FIPS mode needs P-256. P-384 is left out, because rustls would always choose it.
+                // A rustls server would prefer P-384 or ML-KEM if they were here, and both cost more CPU time.
                 kx_groups: vec![X25519, SECP256R1],
-                ..ring::default_provider()
+                ..aws_lc_rs::default_provider()
             })
         })
         .clone()

@@ -16,6 +16,8 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::aws_lc_rs::kx_group::{SECP256R1, SECP384R1, X25519, X25519MLKEM768};
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
 use swimlet_protocol::{NodeName, PortAnswer, lock};
@@ -32,7 +34,6 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 use self::connect::connect;
 pub use self::proof::ProofClient;
 pub use self::reply::Reply;
-use crate::certificate::provider;
 
 /// The length of a status line up to the end of its code: `HTTP/1.1 200`.
 const STATUS_BYTES: usize = 12;
@@ -247,6 +248,15 @@ async fn request_over_tls(stream: TcpStream) -> Option<Arc<ServerCertificate>> {
     let stream = handshake(stream, presented.clone()).await.ok()?;
     get_status(stream, "/healthz").await?;
     Some(presented)
+}
+
+/// Offers every usual group, because a kubelet's configuration or FIPS mode may allow only one. The
+/// first group gets a key share at once, and X25519's is the cheapest.
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(CryptoProvider {
+        kx_groups: vec![X25519, SECP256R1, SECP384R1, X25519MLKEM768],
+        ..aws_lc_rs::default_provider()
+    })
 }
 
 /// Starts TLS with a kubelet. It accepts any certificate (ADR 11), and records it in `presented`.

@@ -143,6 +143,7 @@ async fn shapes(
     let empty = json!({ "token": token["token"], "client-certificate-data": "", "client-key-data": "",
         "client-certificate": "", "client-key": "", "tokenFile": "" });
     let p521 = lab.user("ecparam -name secp521r1 -genkey", 3);
+    let short = lab.user("genrsa 1024", 3);
     vec![
         ("k3s", trust(), lab.user(P256, 3), None),
         (
@@ -169,7 +170,8 @@ async fn shapes(
         ("teleport", trust(), plugin(&issued), None),
         ("wrapped", trust(), wrapped, None),
         ("empty", trust(), empty, None),
-        ("p521", trust(), p521, Some("the client key must be")),
+        ("p521", trust(), p521, None),
+        ("rsa-1024", trust(), short, Some("the client key must be")),
         ("leaf", leaf, token, Some("must be the CA that signed")),
     ]
 }

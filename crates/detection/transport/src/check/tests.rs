@@ -1,7 +1,7 @@
 use std::net::TcpListener as StdListener;
 
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
-use rustls::{CipherSuite, NamedGroup, ServerConfig};
+use rustls::{CipherSuite, HandshakeKind, NamedGroup, ServerConfig};
 use socket2::{Domain, Socket, Type};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
@@ -39,8 +39,14 @@ pub(super) fn certificate(
 }
 
 fn acceptor(common_name: &str, names: &[&str]) -> TlsAcceptor {
-    let (certificate, key) = certificate(common_name, names);
-    let config = ServerConfig::builder_with_provider(provider())
+    acceptor_with(provider(), certificate(common_name, names))
+}
+
+fn acceptor_with(
+    provider: Arc<CryptoProvider>,
+    (certificate, key): (CertificateDer<'static>, PrivateKeyDer<'static>),
+) -> TlsAcceptor {
+    let config = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .unwrap()
         .with_no_client_auth()
@@ -51,10 +57,14 @@ fn acceptor(common_name: &str, names: &[&str]) -> TlsAcceptor {
 
 /// Checks a TLS server that has a certificate with these names, and sends `response`.
 async fn check_server(common_name: &str, names: &[&str], response: &[u8]) -> PortAnswer {
+    check_acceptor(acceptor(common_name, names), response).await
+}
+
+async fn check_acceptor(acceptor: TlsAcceptor, response: &[u8]) -> PortAnswer {
     let (listener, address) = listen().await;
     let serve = async {
         let (stream, _) = listener.accept().await.unwrap();
-        let mut stream = acceptor(common_name, names).accept(stream).await.unwrap();
+        let mut stream = acceptor.accept(stream).await.unwrap();
         let mut request = [0; 512];
         let len = stream.read(&mut request).await.unwrap();
         assert!(request[..len].starts_with(b"GET /healthz HTTP/1.1\r\n"));
@@ -68,24 +78,64 @@ async fn check_server(common_name: &str, names: &[&str], response: &[u8]) -> Por
     checked
 }
 
-/// Links and enrolment use the same provider.
+/// Go's FIPS mode and the kubelet's `tlsCurvePreferences` restrict the groups.
 #[tokio::test]
-async fn a_handshake_uses_the_cheapest_key_exchange_and_cipher() {
+async fn a_kubelet_may_allow_any_one_usual_group_and_x25519_needs_no_retry() {
+    for group in aws_lc_rs::DEFAULT_KX_GROUPS {
+        let (listener, address) = listen().await;
+        let mut restricted = aws_lc_rs::default_provider();
+        restricted.kx_groups = vec![*group];
+        let acceptor = acceptor_with(restricted.into(), certificate("node-1", &[]));
+        let serve = async { acceptor.accept(listener.accept().await?.0).await };
+        let check = async { handshake(TcpStream::connect(address).await?, Arc::default()).await };
+        let (_, checked) = tokio::try_join!(serve, check).unwrap();
+        assert_eq!(
+            checked.get_ref().1.handshake_kind() == Some(HandshakeKind::Full),
+            group.name() == NamedGroup::X25519,
+            "{group:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn members_agree_on_the_cheapest_key_exchange_and_cipher() {
     let (listener, address) = listen().await;
-    let serve = async {
-        let (stream, _) = listener.accept().await.unwrap();
-        let stream = acceptor("node-1", &[]).accept(stream).await.unwrap();
-        let (_, tls) = stream.get_ref();
+    let members = crate::certificate::provider;
+    let acceptor = acceptor_with(members(), certificate("node-1", &[]));
+    let client = ClientConfig::builder_with_provider(members())
+        .with_protocol_versions(&[&rustls::version::TLS13])
+        .unwrap()
+        .dangerous()
+        .with_custom_certificate_verifier(accept_any_certificate())
+        .with_no_client_auth();
+    let serve = async { acceptor.accept(listener.accept().await?.0).await };
+    let dial = async {
+        let stream = TcpStream::connect(address).await?;
+        let connector = TlsConnector::from(Arc::new(client));
+        connector.connect(address.ip().into(), stream).await
+    };
+    let (served, _) = tokio::try_join!(serve, dial).unwrap();
+    let (_, tls) = served.get_ref();
+    assert_eq!(
         (
             tls.negotiated_key_exchange_group().unwrap().name(),
             tls.negotiated_cipher_suite().unwrap().suite(),
-        )
-    };
-    let node = node();
-    let (_, negotiated) = tokio::join!(kubelet_port(address, &node, LONG), serve);
-    assert_eq!(
-        negotiated,
+        ),
         (NamedGroup::X25519, CipherSuite::TLS13_AES_128_GCM_SHA256)
+    );
+}
+
+/// Kubernetes 1.38 can issue such certificates.
+#[tokio::test]
+async fn a_certificate_with_an_ml_dsa_key_names_its_node() {
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ML_DSA_65).unwrap();
+    let params = rcgen::CertificateParams::new(["node-1".to_owned()]).unwrap();
+    let certificate = params.self_signed(&key).unwrap().der().clone();
+    let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
+    let acceptor = acceptor_with(provider(), (certificate, key));
+    assert_eq!(
+        check_acceptor(acceptor, b"HTTP/1.1 200 OK\r\n\r\n").await,
+        PortAnswer::Tls { names_node: true }
     );
 }
 

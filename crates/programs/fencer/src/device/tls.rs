@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
+use rustls::crypto::{WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, NamedGroup, RootCertStore,
+    SignatureScheme,
 };
 use tokio_rustls::TlsConnector;
 use x509_parser::x509::SubjectPublicKeyInfo;
@@ -38,8 +39,10 @@ pub(super) fn connector(bundle: &str) -> Option<TlsConnector> {
     }
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(bundle.iter().cloned());
-    #[expect(deprecated, reason = "ring is the one TLS provider (deny.toml)")]
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let mut provider = aws_lc_rs::default_provider();
+    // The first group gets a key share at once. Old firmware fails on one as large as ML-KEM's.
+    (provider.kx_groups).sort_by_key(|group| group.name() != NamedGroup::X25519);
+    let provider = Arc::new(provider);
     let chains = WebPkiServerVerifier::builder_with_provider(roots.into(), provider.clone());
     let verifier = Verifier {
         bundle,

@@ -1,7 +1,7 @@
 //! The guide's recipes. The mock follows Shelly's API documentation for Gen1 and Gen2, and Tasmota's
 //! command reference and web server.
 
-use ring::digest::{SHA256, digest};
+use aws_lc_rs::digest::{SHA256, digest};
 use serde_json::json;
 use swimlet_fencer::{Credentials, Device, HttpDevice, Problem, State};
 use swimlet_policy::Method;

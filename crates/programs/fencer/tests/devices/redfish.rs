@@ -5,9 +5,10 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
-use rustls::SupportedProtocolVersion;
+use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{HandshakeKind, NamedGroup, SupportedProtocolVersion};
 use serde_json::{Value, json};
 use swimlet_fencer::{Credentials, Device, Identity, Redfish, State};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -67,8 +68,7 @@ impl Bmc {
             "-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n",
             STANDARD.encode(&der)
         );
-        #[expect(deprecated, reason = "ring is the one TLS provider (deny.toml)")]
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(aws_lc_rs::default_provider());
         let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
         let key = provider.key_provider.load_private_key(key).unwrap();
         let certified = SingleCertAndKey::from(CertifiedKey::new(vec![der.into()], key));
@@ -478,6 +478,38 @@ async fn a_pinned_certificate_of_any_age_works_but_only_with_its_key() {
         let impostor =
             Bmc::with_certificate(ancient_certificate(&key), &other_key, &[version]).await;
         assert_eq!(failure(&impostor.usual_device()).await, "TLSFailed");
+    }
+}
+
+#[tokio::test]
+async fn a_device_may_allow_any_one_usual_group_and_x25519_needs_no_retry() {
+    let mut bmc = Bmc::start("127.0.0.1").await;
+    let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    bmc.ca = own.cert.pem();
+    for group in aws_lc_rs::DEFAULT_KX_GROUPS {
+        let mut restricted = aws_lc_rs::default_provider();
+        restricted.kx_groups = vec![*group];
+        let key = PrivateKeyDer::Pkcs8(own.signing_key.serialize_der().into());
+        let config = rustls::ServerConfig::builder_with_provider(restricted.into())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_no_client_auth()
+            .with_single_cert(vec![own.cert.der().clone()], key)
+            .unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        bmc.url = format!("https://{}", listener.local_addr().unwrap());
+        let handshake = async {
+            let (stream, _) = listener.accept().await.unwrap();
+            let stream = TlsAcceptor::from(Arc::new(config)).accept(stream).await;
+            stream.unwrap().get_ref().1.handshake_kind()
+        };
+        let device = bmc.usual_device();
+        let (_, kind) = tokio::join!(device.read(), handshake);
+        assert_eq!(
+            kind == Some(HandshakeKind::Full),
+            group.name() == NamedGroup::X25519,
+            "{group:?}"
+        );
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
+use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::PrivateKeyDer;
 use serde_json::Value;
 use swimlet_policy::Method;
@@ -67,8 +68,9 @@ impl<M: Mock> Server<M> {
     pub(crate) async fn start(scheme: &str, mock: M) -> Self {
         let key = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
         let private = PrivateKeyDer::Pkcs8(key.signing_key.serialize_der().into());
-        #[expect(deprecated, reason = "ring is the one TLS provider (deny.toml)")]
-        let config = rustls::ServerConfig::builder()
+        let config = rustls::ServerConfig::builder_with_provider(default_provider().into())
+            .with_safe_default_protocol_versions()
+            .unwrap()
             .with_no_client_auth()
             .with_single_cert(vec![key.cert.der().clone()], private)
             .unwrap();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use kube::{Client, Config};
-use rustls::crypto::{CryptoProvider, KeyProvider, ring};
+use rustls::crypto::{CryptoProvider, KeyProvider, aws_lc_rs};
 use rustls::pki_types::PrivateKeyDer;
 use rustls::sign::{Signer, SigningKey};
 use rustls::{SignatureAlgorithm, SignatureScheme};
@@ -15,7 +15,7 @@ const OLD_VERSION: &str = "UnsupportedCertVersion";
 const CAUSES: [(&str, &str); 6] = [
     (
         "failed to parse private key",
-        "the client key must be RSA with 2048 to 4096 bits, ECDSA P-256 or P-384, or Ed25519",
+        "the client key must be RSA with 2048 to 8192 bits, ECDSA P-256, P-384 or P-521, Ed25519 or ML-DSA",
     ),
     (
         "UnknownIssuer",
@@ -46,10 +46,9 @@ static SKIPS_KEY_CHECK: AtomicBool = AtomicBool::new(false);
 /// skips that if the private key does not reveal its public key. The API server still verifies both.
 /// kube takes no TLS settings, so this goes through the process's default crypto provider.
 pub(super) fn client(config: Config) -> Result<Client, ClientError> {
-    #[expect(deprecated, reason = "ring is the one TLS provider (deny.toml)")]
     let provider = CryptoProvider {
         key_provider: &Keys,
-        ..ring::default_provider()
+        ..aws_lc_rs::default_provider()
     };
     // If another provider is installed, only version 1 certificates fail.
     drop(provider.install_default());
@@ -76,7 +75,7 @@ impl KeyProvider for Keys {
         &self,
         der: PrivateKeyDer<'static>,
     ) -> Result<Arc<dyn SigningKey>, rustls::Error> {
-        let key = ring::sign::any_supported_type(&der)?;
+        let key = aws_lc_rs::sign::any_supported_type(&der)?;
         Ok(if SKIPS_KEY_CHECK.load(Ordering::Relaxed) {
             Arc::new(WithoutPublicKey(key))
         } else {

@@ -67,8 +67,7 @@ impl UrlSecret {
     /// Generates a secret; `None` if the operating system provides no random bytes.
     pub(super) fn new() -> Option<Self> {
         let mut secret = [0; 16];
-        #[expect(deprecated, reason = "ring is the one TLS provider (deny.toml)")]
-        let random = rustls::crypto::ring::default_provider().secure_random;
+        let random = rustls::crypto::aws_lc_rs::default_provider().secure_random;
         random.fill(&mut secret).ok()?;
         Some(Self(secret))
     }

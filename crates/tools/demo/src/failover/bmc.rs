@@ -11,6 +11,7 @@ use axum::routing::{get, post};
 use axum::serve::Listener;
 use axum::{Json, Router};
 use rustls::ServerConfig;
+use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use serde_json::{Value, json};
 use swimlet_member::Tasks;
@@ -56,8 +57,8 @@ impl Machine {
     pub(super) async fn start(tasks: &mut Tasks) -> anyhow::Result<Self> {
         let certified = rcgen::generate_simple_self_signed(["bmc".to_owned()])?;
         let key = PrivatePkcs8KeyDer::from(certified.signing_key.serialize_der());
-        #[expect(deprecated, reason = "ring is the one TLS provider (deny.toml)")]
-        let config = ServerConfig::builder()
+        let config = ServerConfig::builder_with_provider(default_provider().into())
+            .with_safe_default_protocol_versions()?
             .with_no_client_auth()
             .with_single_cert(vec![certified.cert.der().clone()], key.into())?;
         let tcp = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::ServerConfig;
+use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -365,8 +366,8 @@ fn acceptor(
     let names = [name.to_owned(), address.ip().to_string()];
     let certificate = rcgen::CertificateParams::new(names)?.self_signed(&key)?;
     let key = PrivatePkcs8KeyDer::from(key.serialize_der());
-    #[expect(deprecated, reason = "ring is the one TLS provider (deny.toml)")]
-    let config = ServerConfig::builder()
+    let config = ServerConfig::builder_with_provider(default_provider().into())
+        .with_safe_default_protocol_versions()?
         .with_no_client_auth()
         .with_single_cert(vec![certificate.der().clone()], key.into())?;
     Ok(TlsAcceptor::from(Arc::new(config)))

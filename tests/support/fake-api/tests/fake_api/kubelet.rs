@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::ClientConfig;
+use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::ServerName;
 use swimlet_fake_api::{FakeApi, HollowKubelet, HollowPod, KubeletSpec};
 use swimlet_transport::accept_any_certificate;
@@ -44,8 +45,9 @@ async fn a_connection_to_a_silent_port_does_not_block_shutdown() {
 
 /// Connects with TLS, asks for /healthz, and returns the connection if the answer is 401.
 async fn probe(address: SocketAddr) -> std::io::Result<TlsStream<TcpStream>> {
-    #[expect(deprecated, reason = "ring is the one TLS provider (deny.toml)")]
-    let config = ClientConfig::builder()
+    let config = ClientConfig::builder_with_provider(default_provider().into())
+        .with_safe_default_protocol_versions()
+        .unwrap()
         .dangerous()
         .with_custom_certificate_verifier(accept_any_certificate())
         .with_no_client_auth();

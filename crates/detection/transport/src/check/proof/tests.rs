@@ -6,7 +6,7 @@ use tokio_rustls::TlsAcceptor;
 
 use super::super::tests::{LONG, SHORT, certificate, listen};
 use super::*;
-use crate::certificate::provider;
+use crate::check::provider;
 
 /// A kubelet port that a test serves step by step, and a client for it.
 struct Kubelet {

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
+use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
 use http::header::WWW_AUTHENTICATE;
 use http::{Method, Response, StatusCode};
-use ring::digest::{SHA256, digest};
 use swimlet_process::random_seed;
 
 use super::DEVICE;
