@@ -3,8 +3,6 @@
 FROM scratch
 ARG TARGET=x86_64-unknown-linux-musl
 COPY target/$TARGET/release/swimlet /swimlet
-# The allocator takes memory in pages of 2 MB otherwise: 13 MB more on every node.
-ENV MIMALLOC_ALLOW_THP=0
 # Nobody's user, as the manifests have it.
 USER 65532:65532
 ENTRYPOINT ["/swimlet"]

@@ -19,7 +19,7 @@ MEDIA_TYPE = "application/vnd.oci.image."
 # What the Dockerfile gives; tests/image compares the two. Builders add the PATH.
 CONFIG = {
     "User": "65532:65532",
-    "Env": ["PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "MIMALLOC_ALLOW_THP=0"],
+    "Env": ["PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"],
     "Entrypoint": ["/swimlet"],
 }
 

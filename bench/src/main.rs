@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use mimalloc::MiMalloc;
 
-/// Its large pages speed up memory access for thousands of members.
+/// The product's allocator.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 

@@ -181,8 +181,6 @@ async fn start(program: &str, mode: &str, ledger: Arc<Mutex<Ledger>>, clock: Clo
         address.port()
     );
     let mut command = Command::new(program);
-    // As in the Dockerfile.
-    command.env("MIMALLOC_ALLOW_THP", "0");
     command.args(arguments.split(' ')).spawn().unwrap()
 }
 

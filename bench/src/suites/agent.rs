@@ -189,8 +189,6 @@ impl Agent {
             .args(["--pdeathsig", "KILL", "--"])
             .arg(product)
             .args(arguments)
-            // As in the image.
-            .env("MIMALLOC_ALLOW_THP", "0")
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::null())

@@ -91,8 +91,8 @@ impl Aggregator {
             let mut command = job.clock.command(&job.binary);
             command.args(flags.split(' ')).arg("--state-dir").arg(state);
             command.arg("--kubeconfig").arg(&kubeconfig);
-            // As in the image.
-            command.env("MIMALLOC_ALLOW_THP", "0");
+            // `bench/scale` sets it for the agents' shared process alone.
+            command.env_remove("MIMALLOC_ALLOW_THP");
             if let Some(millicores) = millicores {
                 // The limit begins later. A container that starts under it gets this many threads.
                 let threads = (millicores / 1_000).max(1);
