@@ -8,7 +8,7 @@ namespace: ""
 commonLabels: {}
 
 # No image is published yet. Build one and set it here.
-image: swimlet:0.6.0
+image: swimlet:0.7.0
 # Always, IfNotPresent or Never. Empty uses the Kubernetes default.
 imagePullPolicy: ""
 # Image pull Secrets in swimlet's namespace, each as NAME or {name: NAME}.

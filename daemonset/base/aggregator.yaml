@@ -104,7 +104,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: swimlet
-          image: swimlet:0.6.0
+          image: swimlet:0.7.0
           args: [aggregator]
           env:
             - name: SWIMLET_CLUSTER_ID

@@ -59,7 +59,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: swimlet
-          image: swimlet:0.6.0
+          image: swimlet:0.7.0
           args: [connection-cleaner]
           env:
             - name: SWIMLET_CLUSTER_ID

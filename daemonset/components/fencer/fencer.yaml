@@ -71,7 +71,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: swimlet
-          image: swimlet:0.6.0
+          image: swimlet:0.7.0
           args: [fencer]
           # Fence agents, like all Python programs, keep temporary files here if /tmp is read-only. An emptyDir would
           # make `kubectl drain` fail.
