@@ -417,12 +417,17 @@ impl Node {
         latest([self.reverting_at, self.outage_ended_at]).is_younger(now, REVERTS_WITHIN)
     }
 
-    /// Whether its host is back, and its kubelet is late in reverting the Node's mark. The leader then reads its
-    /// default Lease again, to see whether that kubelet runs at all or its remaining pods must be marked.
+    /// Whether its kubelet seems to run, but is late in reverting the Node's mark: its host is back, or only an earlier
+    /// read of its Lease contradicts its agent's self-checks. The leader then reads its default Lease again, to see
+    /// whether that kubelet runs at all or its remaining pods must be marked.
     pub(crate) fn owes_revert(&self, now: Moment) -> bool {
+        let is_back = (self.back_since()).is_some_and(|since| now.since(since) >= SPARED_FOR / 2);
+        let only_lease_fails = self.last.rule == Rule::HeartbeatsSilent
+            && self.proof.passed_at().is_none()
+            && self.heartbeats.lease_overdue_since(now).is_some();
         self.has_own_unknown()
             && self.heartbeats.renews_within(RENEWAL_SEEN_WITHIN)
-            && (self.back_since()).is_some_and(|since| now.since(since) >= SPARED_FOR / 2)
+            && (is_back || only_lease_fails)
     }
 
     /// Whether swimlet has set the Node to Unknown, even if the watch does not show that yet. Kubernetes marks no pods

@@ -248,6 +248,25 @@ fn the_pods_under_our_mark_are_spared_while_the_kubelet_runs() {
     assert!(!cluster.is_ready("n3") && cluster.orders.is_empty());
 }
 
+/// As after a restore of etcd. No proof check runs here, so only its Lease shows that the kubelet works again.
+#[test]
+fn a_kubelet_that_renews_its_lease_again_under_our_mark_is_alive() {
+    let mut cluster = healthy();
+    cluster.host("n3").heartbeats_stopped = true;
+    cluster.await_node_mark("n3", secs(900));
+    cluster.run(secs(60));
+    assert_eq!(cluster.verdict("n3"), Verdict::ApiCutOff);
+
+    let host = cluster.host("n3");
+    (host.heartbeats_stopped, host.stalled_watch) = (false, true);
+    (host.reports_status, host.reverts_marks) = (false, false);
+    cluster.run_until(secs(15), |cluster| cluster.order("n3") == Leave);
+    cluster.orders.clear();
+    cluster.run(secs(120));
+    assert_eq!(cluster.verdict("n3"), Verdict::Alive);
+    assert!(!cluster.is_ready("n3") && cluster.orders.is_empty());
+}
+
 /// Its kubelet may have reverted the pods, and may be about to revert the Node.
 #[test]
 fn a_host_that_falls_silent_just_after_its_return_keeps_its_pods_for_22_s() {
