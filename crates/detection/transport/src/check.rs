@@ -250,8 +250,8 @@ async fn request_over_tls(stream: TcpStream) -> Option<Arc<ServerCertificate>> {
     Some(presented)
 }
 
-/// Offers every usual group, because a kubelet's configuration or FIPS mode may allow only one. The
-/// first group gets a key share at once, and X25519's is the cheapest.
+/// Offers every usual group, because a kubelet's configuration or FIPS mode may allow only one. rustls
+/// sends key shares for the first classical group and the first post-quantum one.
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(CryptoProvider {
         kx_groups: vec![X25519, SECP256R1, SECP384R1, X25519MLKEM768],

@@ -78,9 +78,9 @@ async fn check_acceptor(acceptor: TlsAcceptor, response: &[u8]) -> PortAnswer {
     checked
 }
 
-/// Go's FIPS mode and the kubelet's `tlsCurvePreferences` restrict the groups.
+/// FIPS mode or a kubelet's configuration can restrict the groups. Go's first two choices need no second round trip.
 #[tokio::test]
-async fn a_kubelet_may_allow_any_one_usual_group_and_x25519_needs_no_retry() {
+async fn a_kubelet_may_allow_any_one_usual_group() {
     for group in aws_lc_rs::DEFAULT_KX_GROUPS {
         let (listener, address) = listen().await;
         let mut restricted = aws_lc_rs::default_provider();
@@ -91,7 +91,7 @@ async fn a_kubelet_may_allow_any_one_usual_group_and_x25519_needs_no_retry() {
         let (_, checked) = tokio::try_join!(serve, check).unwrap();
         assert_eq!(
             checked.get_ref().1.handshake_kind() == Some(HandshakeKind::Full),
-            group.name() == NamedGroup::X25519,
+            [NamedGroup::X25519, NamedGroup::X25519MLKEM768].contains(&group.name()),
             "{group:?}"
         );
     }

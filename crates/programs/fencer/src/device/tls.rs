@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
-use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls13_signature_with_raw_key};
+use rustls::client::{KeyShareSelection, KeyShareSelector, WebPkiServerVerifier};
+use rustls::crypto::{
+    SupportedKxGroup, WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls13_signature_with_raw_key,
+};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{
@@ -27,6 +29,21 @@ struct Verifier {
     algorithms: WebPkiSupportedAlgorithms,
 }
 
+/// Sends only the first group's key share. With ML-KEM's too, the first message would take two TCP
+/// segments, and some old TLS servers reject that.
+#[derive(Debug)]
+struct OneKeyShare;
+
+impl KeyShareSelector for OneKeyShare {
+    fn select_key_shares(
+        &self,
+        hint: Option<usize>,
+        _supported: &[&'static dyn SupportedKxGroup],
+    ) -> KeyShareSelection {
+        KeyShareSelection::new().with(hint.unwrap_or(0))
+    }
+}
+
 /// Returns a connector that trusts only the PEM `bundle`; `None` if that is invalid or empty.
 pub(super) fn connector(bundle: &str) -> Option<TlsConnector> {
     let bundle = CertificateDer::pem_slice_iter(bundle.as_bytes());
@@ -40,7 +57,6 @@ pub(super) fn connector(bundle: &str) -> Option<TlsConnector> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(bundle.iter().cloned());
     let mut provider = aws_lc_rs::default_provider();
-    // The first group gets a key share at once. Old firmware fails on one as large as ML-KEM's.
     (provider.kx_groups).sort_by_key(|group| group.name() != NamedGroup::X25519);
     let provider = Arc::new(provider);
     let chains = WebPkiServerVerifier::builder_with_provider(roots.into(), provider.clone());
@@ -49,12 +65,13 @@ pub(super) fn connector(bundle: &str) -> Option<TlsConnector> {
         chains: chains.build().ok(),
         algorithms: provider.signature_verification_algorithms,
     };
-    let config = ClientConfig::builder_with_provider(provider)
+    let mut config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .ok()?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier))
         .with_no_client_auth();
+    config.kx_selector = &OneKeyShare;
     Some(Arc::new(config).into())
 }
 
