@@ -1,5 +1,7 @@
 //! The manual's upgrade from a released commit to the working tree, on a real cluster.
 
+mod round_trip;
+
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::time::Duration;
@@ -24,32 +26,9 @@ async fn a_release_is_upgraded_with_helm() {
     let own_value = ["--set", "heartbeatRequests=auto"];
     former.install.extend(own_value.map(String::from));
     world.install(&former, Mode::Enforce).await;
-    upgrade_during_failures(&world, &former, async || {
-        upgrade_crds(&world).await;
-        let command = format!(
-            "upgrade swimlet daemonset -n {NAMESPACE} --reset-then-reuse-values --set image={}",
-            Release::current().image
-        );
-        let command = Vec::from_iter(command.split(' '));
-        world.helm(Release::current(), &command).await;
-    })
-    .await;
+    upgrade_during_failures(&world, &former).await;
     assert_eq!(setting(&world, "heartbeat-requests").await, "auto");
     the_history_outlives_a_rollback_but_not_an_uninstall(&world).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes over a minute; .ci/full runs it"]
-async fn a_release_is_upgraded_with_kustomize() {
-    let (world, former) = (cluster().await, Release::former().unwrap());
-    world.load_image(&former.archive).unwrap();
-    apply_kustomization(&world, &former).await;
-    world
-        .wait_rollout("daemonset/swimlet-agent", 3 * SOON)
-        .await;
-    let upgrade = async || apply_kustomization(&world, Release::current()).await;
-    upgrade_during_failures(&world, &former, upgrade).await;
-    assert_eq!(setting(&world, "heartbeat-requests").await, "always");
 }
 
 async fn cluster() -> World {
@@ -58,7 +37,7 @@ async fn cluster() -> World {
 
 /// One worker is down when the upgrade begins. While both versions run, the second pauses and the third fails.
 /// No living node is marked, the CA survives, the aggregators stay on the control-plane nodes, and the new agents enrol.
-async fn upgrade_during_failures(world: &World, former: &Release, upgrade: impl AsyncFnOnce()) {
+async fn upgrade_during_failures(world: &World, former: &Release) {
     let [down, paused, failing] = [0, 1, 2].map(|index| world.victim(index));
     world.load_image(&Release::current().archive).unwrap();
     world.deploy_web_servers(world.workers()).await;
@@ -69,10 +48,10 @@ async fn upgrade_during_failures(world: &World, former: &Release, upgrade: impl 
     );
     world.crash_until_marked(&down).await;
 
-    upgrade().await;
+    upgrade_with_helm(world).await;
     // The node that is down stops the agents' rollout. This keeps both versions in the mesh after its return.
     set_update_strategy(world, "OnDelete").await;
-    wait_upgraded(world, Role::Aggregator, 3).await;
+    wait_running(world, Role::Aggregator, Release::current(), 3).await;
     world
         .wait_rollout("deployment/swimlet-aggregator", 3 * SOON)
         .await;
@@ -89,7 +68,7 @@ async fn upgrade_during_failures(world: &World, former: &Release, upgrade: impl 
     );
     world.kubectl(&delete).await;
     world.power_on_and_rejoin(&down).await;
-    wait_upgraded(world, Role::Agent, 1).await;
+    wait_running(world, Role::Agent, Release::current(), 1).await;
     world.wait_healthy().await;
     world.wait_endpoint(&down, true).await;
 
@@ -102,7 +81,7 @@ async fn upgrade_during_failures(world: &World, former: &Release, upgrade: impl 
 
     let signed = world.metric_sum(SIGNED).await;
     set_update_strategy(world, "RollingUpdate").await;
-    wait_upgraded(world, Role::Agent, world.nodes.len()).await;
+    wait_running(world, Role::Agent, Release::current(), world.nodes.len()).await;
     world.wait_healthy().await;
     let enrolled = (world.metric_sum(SIGNED).await - signed) as usize;
     assert!(
@@ -150,8 +129,10 @@ async fn apply_kustomization(world: &World, release: &Release) {
     let (name, tag) = release.image.rsplit_once(':').unwrap();
     let clone = world.folder().join(release.image.replace(['/', ':'], "-"));
     let folder = clone.join("my-cluster");
-    fs::create_dir_all(&folder).unwrap();
-    symlink(release.tree.join("daemonset"), clone.join("daemonset")).unwrap();
+    if !clone.exists() {
+        fs::create_dir_all(&folder).unwrap();
+        symlink(release.tree.join("daemonset"), clone.join("daemonset")).unwrap();
+    }
     let settings = json!({
         "apiVersion": "v1", "kind": "ConfigMap",
         "metadata": {"name": "swimlet", "namespace": NAMESPACE},
@@ -215,18 +196,24 @@ async fn the_history_outlives_a_rollback_but_not_an_uninstall(world: &World) {
 }
 
 /// Helm does not upgrade CRDs, so the manual has the operator apply them first.
-async fn upgrade_crds(world: &World) {
+async fn upgrade_with_helm(world: &World) {
     let crds = Release::current().tree.join("daemonset/crds");
     let crds = crds.to_str().unwrap();
     let command = ["apply", "--server-side", "--force-conflicts", "-k", crds];
     world.kubectl(&command).await;
+    let command = format!(
+        "upgrade swimlet daemonset -n {NAMESPACE} --reset-then-reuse-values --set image={}",
+        Release::current().image
+    );
+    let command = Vec::from_iter(command.split(' '));
+    world.helm(Release::current(), &command).await;
 }
 
-/// Waits until that many pods of a role have the working tree's image.
-async fn wait_upgraded(world: &World, role: Role, count: usize) {
-    let what = format!("{count} upgraded {role:?} pods");
+/// Waits until that many pods of a role have the image of `release`.
+async fn wait_running(world: &World, role: Role, release: &Release, count: usize) {
+    let what = format!("{count} {role:?} pods of {}", release.image);
     eventually(5 * SOON, &what, async || {
-        let nodes = nodes_running(world, role, Release::current()).await?;
+        let nodes = nodes_running(world, role, release).await?;
         Ok((nodes.len() >= count).then_some(()))
     })
     .await
