@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use super::options::{Leases, Options, Step};
 
-/// An idle cluster needs a core for about 2,200 nodes, and a lost zone needs the rest.
+/// An idle cluster needs a core for about 2,200 nodes, and the faults need the rest.
 const NODES_PER_CORE: f64 = 625.0;
-/// When all agents restart, each hears of every other, so the work grows with the square of their number. An estimate:
-/// two cores sufficed for 1,000 nodes, and eight did not for 5,000.
+/// When all agents restart, each hears of every other, so the work grows with the square of their number. A lost zone
+/// needs about as much. An estimate: two cores sufficed for 1,000 nodes, and eight did not for 5,000.
 const RESTARTS_ON_ONE_CORE: f64 = 1_250.0;
 /// A machine that is measured this much too slow still gets the same slowdown.
 const SPEED_NOISE: f64 = 0.9;
@@ -118,7 +118,7 @@ fn slowdown(step: Step, options: &Options, cores: f64) -> u8 {
     }
     let nodes = options.nodes() as f64;
     let mut needed = nodes / NODES_PER_CORE;
-    if step == Step::Restart {
+    if matches!(step, Step::Zone | Step::Restart) {
         needed = needed.max((nodes / RESTARTS_ON_ONE_CORE).powi(2));
     }
     let picked = ((needed / cores * SPEED_NOISE).ceil() as u8).min(options.max_slowdown);
@@ -167,10 +167,13 @@ mod tests {
     #[test]
     fn only_a_small_machine_slows_the_clocks() {
         use Leases::{Off, Slow};
-        assert_eq!(plan("--all", 2.0), [(Off, 4, 9), (Off, 8, 1), (Slow, 4, 3)]);
+        assert_eq!(
+            plan("--all", 2.0),
+            [(Off, 4, 8), (Off, 8, 2), (Slow, 4, 2), (Slow, 8, 1)]
+        );
         assert_eq!(plan("--all", 16.0), [(Off, 1, 10), (Slow, 1, 3)]);
         assert_eq!(plan("--nodes=1000", 2.0), [(Off, 1, 8)]);
-        assert_eq!(plan("--all --phases=zone", 1.3), [(Off, 6, 1)]);
+        assert_eq!(plan("--all --phases=zone", 1.3), [(Off, 12, 1)]);
         let real_time = [(Leases::Default, 1, 1)];
         assert_eq!(plan("--all --phases=endpoints", 0.5), real_time);
     }
