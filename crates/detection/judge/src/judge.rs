@@ -232,7 +232,8 @@ impl Judge {
 
     /// Returns the current verdict and status of every node, ordered by name.
     pub fn standings(&self) -> impl Iterator<Item = Standing> {
-        self.world.nodes.sorted().map(|node| self.standing_of(node))
+        let nodes = self.world.nodes.sorted(|_| true);
+        nodes.map(|node| self.standing_of(node))
     }
 
     /// Returns whether the node's agent answers, and nothing speaks against its kubelet.
@@ -248,10 +249,8 @@ impl Judge {
 
     /// Returns the names of the nodes that have an open suspicion.
     pub fn suspects(&self) -> impl Iterator<Item = &NodeName> {
-        let nodes = self.world.nodes.sorted();
-        nodes
-            .filter(|node| node.suspicion.is_some())
-            .map(Node::name)
+        let nodes = self.world.nodes.sorted(|node| node.suspicion.is_some());
+        nodes.map(Node::name)
     }
 
     /// Counts the Nodes whose Ready condition is not Unknown and has not been updated for

@@ -1,9 +1,9 @@
 //! Every Node, by name and by its agent's key.
 
-use std::collections::{BTreeMap, HashMap};
-use std::hash::{BuildHasherDefault, DefaultHasher};
+use std::collections::HashMap;
 use std::ops::{Index, IndexMut};
 
+use foldhash::fast::FixedState;
 use swimlet_protocol::{MemberKey, NodeName};
 
 use crate::evidence::state::Node;
@@ -13,13 +13,12 @@ use crate::interface::node::NodeRef;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Slot(usize);
 
-/// A slab of nodes with two indexes. Agents' messages arrive hundreds of times per
-/// second, and the index by key avoids comparing names for each.
+/// A slab of nodes with two indexes. Each tick looks up every accuser and verifier of every suspicion, so they use a
+/// fast hash. Nothing depends on their order.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Nodes {
-    by_name: BTreeMap<NodeName, Slot>,
-    /// Each tick looks up every accuser and verifier of every suspicion here.
-    by_key: HashMap<MemberKey, Slot, BuildHasherDefault<DefaultHasher>>,
+    by_name: HashMap<NodeName, Slot, FixedState>,
+    by_key: HashMap<MemberKey, Slot, FixedState>,
     slots: Vec<Option<Node>>,
     free: Vec<usize>,
 }
@@ -85,9 +84,9 @@ impl Nodes {
         Some(node)
     }
 
-    /// Iterates in name order.
-    pub(crate) fn sorted(&self) -> impl Iterator<Item = &Node> {
-        self.by_name.values().map(|slot| &self[*slot])
+    /// Iterates over the nodes that meet a condition, in name order.
+    pub(crate) fn sorted(&self, selects: impl Fn(&Node) -> bool) -> impl Iterator<Item = &Node> {
+        self.select(selects).into_iter().map(|slot| &self[slot])
     }
 
     /// The slots of the nodes that meet a condition, in name order. The caller can then change those nodes in a

@@ -391,9 +391,14 @@ impl View<'_> {
     pub(crate) fn zones_confirm(&self, node: &Node, zones: &BTreeSet<Zone>) -> bool {
         let mut others = zones.iter().filter(|zone| **zone != node.seen.zone);
         others.all(|zone| {
+            let is_witness = |member| {
+                let host = self.world.accusing_host(member, node);
+                host.is_some_and(|host| self.world.zone_of(&host) == *zone)
+            };
             let rounds_with = |counts: fn(&Findings) -> bool| {
-                let votes = current_rounds(node).map(move |round| self.votes(node, round, counts));
-                votes.filter(|votes| votes.keys().any(|host| self.world.zone_of(host) == *zone))
+                current_rounds(node).filter(move |round| {
+                    (round.answers()).any(|(member, found)| counts(found) && is_witness(member))
+                })
             };
             rounds_with(Findings::is_silence).next().is_some()
                 || (rounds_with(Findings::has_path).next().is_none()
