@@ -57,6 +57,16 @@ fn the_suspects_are_listed_only_while_replicas_depend_on_them() {
     assert_eq!(cluster.outputs, []);
 }
 
+/// The slices may not show yet that its pods have left.
+#[test]
+fn a_node_that_another_writer_has_marked_is_a_suspect_although_its_agent_answers() {
+    let mut cluster = after_a_crash(Mode::Enforce);
+    marked_by_another(&mut cluster, "n4", "NodeStatusUnknown");
+    cluster.run(secs(1));
+    let both = Output::SuspectedNodes(["n3", "n4"].map(node_name).into());
+    assert_eq!(cluster.outputs.last(), Some(&both));
+}
+
 #[test]
 fn replicas_are_restored_within_a_second_of_their_host() {
     let mut cluster = after_a_crash(Mode::Enforce);
@@ -360,6 +370,17 @@ fn they_are_spared_for_30_s_after_that_unknown_unless_a_decision_came_first() {
     marked_by_another(&mut cluster, "n3", "NodeStatusUnknown");
     cluster.run(secs(10));
     assert!(cluster.order("n3") == MarkRemaining && !has_had(&cluster, Leave));
+}
+
+#[test]
+fn a_reverted_pod_spares_them_too() {
+    let mut cluster = after_a_crash(Mode::Enforce);
+    marked_by_another(&mut cluster, "n3", "NodeStatusUnknown");
+    cluster.run(secs(40));
+    assert_eq!(cluster.order("n3"), MarkRemaining);
+    report(&mut cluster, PodReport::Reverted);
+    cluster.run(secs(21));
+    assert_eq!(cluster.order("n3"), Wait);
 }
 
 /// A partitioned leader must not mark the pods on the other side.

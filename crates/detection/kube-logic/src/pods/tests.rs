@@ -24,9 +24,13 @@ struct Cluster {
     pods: BTreeMap<NodeRef, BTreeMap<PodName, Readiness>>,
     suspects: BTreeSet<NodeName>,
     live: LiveNode,
+    /// Whether each Node has been deleted, and another has its name.
+    is_replaced: bool,
     version: u64,
     /// What happens to the patches in a namespace: how long they take, and how they fail.
     admission: BTreeMap<&'static str, (Duration, Option<Fault>)>,
+    /// The pods whose patches never end, whatever their namespace.
+    hanging: BTreeSet<PodName>,
     check_takes: Duration,
     /// The calls that are not answered yet, and when they will be.
     waiting: Vec<(Moment, Action)>,
@@ -87,8 +91,10 @@ impl Cluster {
                 lease: lease(1),
                 is_fenced: false,
             },
+            is_replaced: false,
             version: 1,
             admission: BTreeMap::new(),
+            hanging: BTreeSet::new(),
             check_takes: Duration::ZERO,
             waiting: Vec::new(),
             log: Vec::new(),
@@ -152,6 +158,7 @@ impl Cluster {
         let takes = match &action {
             Action::List { .. } | Action::ReadContexts { .. } => Duration::ZERO,
             Action::Check { .. } => self.check_takes,
+            Action::Patch { pod, .. } if self.hanging.contains(&pod.name) => secs(3_600),
             Action::Patch { pod, .. } => {
                 (self.admission.get(&*pod.name.namespace)).map_or(Duration::ZERO, |it| it.0)
             }
@@ -167,6 +174,17 @@ impl Cluster {
 
     fn answer(&mut self, call: Action) -> (CallId, Answer) {
         match call {
+            Action::List {
+                id, not_older_than, ..
+            } if not_older_than > self.version => {
+                let (code, message, after) = (504, "Too large".to_owned(), Some(secs(1)));
+                let fault = Fault::Busy {
+                    code,
+                    message,
+                    after,
+                };
+                (id, Answer::Listed(Err(fault)))
+            }
             Action::List { id, node, .. } => {
                 let pods = self.pods[&node]
                     .iter()
@@ -180,6 +198,9 @@ impl Cluster {
             Action::Check { id, node, .. } => {
                 let mut live = Box::new(self.live.clone());
                 live.seen.node = node;
+                if self.is_replaced {
+                    live.seen.node.uid = "another".into();
+                }
                 (id, Answer::Checked(Ok(Some(live))))
             }
             Action::Patch {
@@ -320,10 +341,11 @@ fn a_case_that_opens_during_a_pass_stops_the_patches_that_rely_on_its_host() {
 
 #[test]
 fn whatever_forbids_a_write_stops_both_steps() {
-    let changes: [fn(&mut Cluster); 9] = [
+    let changes: [fn(&mut Cluster); 10] = [
         |it| it.may_write = false,
         |it| it.judge_runs = false,
         |it| it.check_takes = Duration::from_millis(2_100),
+        |it| it.is_replaced = true,
         |it| it.live.lease = lease(2),
         |it| it.live.mode = Mode::Observe,
         |it| it.live.seen.hold = true,
@@ -340,6 +362,36 @@ fn whatever_forbids_a_write_stops_both_steps() {
             assert!(!cluster.reports().contains(&PodReport::AllMarked));
         }
     }
+}
+
+/// The writer of EndpointSlices asks before each of its writes.
+#[test]
+fn others_may_mark_only_under_an_order_to_mark_and_with_permission() {
+    for (order, may_write, may_mark) in [
+        (PodOrder::MarkAll, true, true),
+        (PodOrder::MarkAll, false, false),
+        (PodOrder::Wait, true, false),
+        (PodOrder::Restore, true, false),
+    ] {
+        let mut cluster = Cluster::with_a_pod();
+        cluster.order(order).run(STEP);
+        let now = Now {
+            moment: cluster.now,
+            leads: true,
+            may_write: &|_| may_write,
+        };
+        let answer = cluster.controller.may_mark(now, &node(0));
+        assert_eq!(answer, may_mark, "{order:?} {may_write}");
+    }
+}
+
+#[test]
+fn pods_are_marked_after_a_restore_of_etcd_has_lowered_the_version() {
+    let mut cluster = Cluster::new(1, &[("db", 1), ("web", 1)]);
+    cluster.order(PodOrder::MarkReplicas).run(STEP).version = 1;
+    cluster.order(PodOrder::MarkAll).run(STEP);
+    assert_eq!(cluster.ready_in("db"), 1);
+    assert_eq!(cluster.run(secs(2)).ready_in("db"), 0);
 }
 
 #[test]
@@ -487,6 +539,30 @@ fn hanging_patches_keep_to_their_budget_and_delay_the_other_pods_by_one_timeout(
         // The budget allows that in 250 s.
         assert_eq!(cluster.run(secs(400)).ready_in("slow"), left);
     }
+}
+
+#[test]
+fn a_full_budget_neither_delays_another_namespace_nor_counts_as_marked() {
+    let mut cluster = Cluster::new(40, &[("slow", 10)]);
+    cluster.admission.insert("slow", (secs(3_600), None));
+    cluster.order(PodOrder::MarkAll).run(secs(20));
+    assert_eq!(cluster.waiting.len(), SLOW_PATCHES_AT_ONCE);
+    assert!(!cluster.reports().contains(&PodReport::AllMarked));
+
+    let pods = Cluster::with_a_pod().pods.remove(&node(0)).unwrap();
+    cluster.pods.insert(node(40), pods);
+    (cluster.controller).set_order(cluster.now, &node(40), PodOrder::MarkReplicas, basis());
+    assert_eq!(cluster.run(STEP).ready(), 0);
+}
+
+/// A webhook may select pods by their labels.
+#[test]
+fn pods_whose_patches_hang_do_not_keep_the_others_of_their_namespace_ready() {
+    let mut cluster = Cluster::new(1, &[("web", 3 * crate::PODS_AT_ONCE)]);
+    let first = cluster.pods[&node(0)].keys().take(crate::PODS_AT_ONCE);
+    cluster.hanging = first.cloned().collect();
+    cluster.order(PodOrder::MarkReplicas).run(secs(30));
+    assert_eq!(cluster.ready(), crate::PODS_AT_ONCE);
 }
 
 #[test]
