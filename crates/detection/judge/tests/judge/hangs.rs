@@ -66,7 +66,9 @@ fn the_replicas_leave_after_5_to_7_s_and_the_node_when_it_would_without_the_rule
 fn without_a_lease_the_first_step_waits_for_no_request_through_the_node() {
     let mut cluster = of(9);
     cluster.allow_node_requests();
+    cluster.feed(Input::LeasesSuffice(false));
     cluster.host("n3").lease = None;
+    cluster.run(secs(15));
     hang(cluster.host("n3"));
     cluster.run_until(MARKED_WITHIN, |cluster| cluster.order("n3") == MarkReplicas);
 }

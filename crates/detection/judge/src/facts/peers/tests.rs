@@ -121,6 +121,18 @@ fn neither_a_firewall_nor_one_verifier_makes_a_port_hung() {
 }
 
 #[test]
+fn a_packet_from_the_agent_voids_the_earlier_rounds_of_a_hang() {
+    let mut scene = verified(&[HANG; 2]);
+    scene.node.contact.hear(at(98));
+    scene.node.verify(98, &[HANG; 2]);
+    each_causes(
+        &scene,
+        |scene| scene.facts().peers.hung_host.is_some(),
+        &[|scene| scene.node.verify(99, &[HANG; 2])],
+    );
+}
+
+#[test]
 fn a_host_hangs_only_if_two_witnesses_have_lost_both_programs_in_two_rounds() {
     const fn without_port(answer: AnswerSeen) -> AnswerSeen {
         AnswerSeen {
