@@ -449,14 +449,15 @@ fn show_verdict(page: &mut Page, report: &v1::NodeReport) {
         _ => Tone::Bad,
     };
     let is_reported = label == standing.verdict || standing.verdict == Verdict::Withheld.as_str();
-    // The age of a verdict is not that of a failure.
-    let since = (label == standing.verdict && !is_down(standing))
-        .then(|| format!(" for {}", age(standing.since_ms)));
-    page.row(
-        "Verdict",
-        &format!("{label}{}", since.unwrap_or_default()),
-        tone,
-    );
+    let is_back = (standing.account.iter()).any(|account| account.awaits == "revert");
+    let text = match label == standing.verdict {
+        // The age of a verdict is not that of a failure.
+        true if !is_down(standing) => format!("{label} for {}", age(standing.since_ms)),
+        // The rows below give the reasons for the new verdict.
+        false if is_back => format!("{label}, and now {}", standing.verdict),
+        _ => label,
+    };
+    page.row("Verdict", &text, tone);
     if let Some(account) = &standing.account {
         if !account.summary.is_empty() {
             page.row("State", &describe(account), Tone::Warning);

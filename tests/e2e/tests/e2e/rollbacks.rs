@@ -70,7 +70,7 @@ pub(crate) async fn etcd_restored(mut world: World) -> World {
         node.link_down().unwrap();
         world.wait_marked(node.name()).await;
         node.link_up().unwrap();
-        wait_output(&world, &["explain", node.name()], "Verdict Alive").await;
+        wait_output(&world, &["explain", node.name()], "and now Alive").await;
     }
     wait_output(&world, &["explain", bumped.name()], "Restart its kubelet").await;
     wait_output(&world, &["doctor"], "node-4. Restart the kubelet").await;

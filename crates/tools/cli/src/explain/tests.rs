@@ -114,6 +114,10 @@ fn the_brief_page_begins_with_one_account_and_fits_a_screen() {
             json!({"verdict": "Withheld", "account": {"health": "down", "verdict": "Unreachable", "cost": cost}}),
             "Verdict Unreachable (Withheld) Cost no endpoint elsewhere for shop/db;",
         ),
+        (
+            json!({"verdict": "Alive", "account": {"health": "down", "verdict": "Unreachable", "awaits": "revert"}}),
+            "Verdict Unreachable, and now Alive Because of probes",
+        ),
     ] {
         let changed_by = vec!["a long sentence ".repeat(20); 5];
         let report = json!({"standing": standing, "because": "of probes", "changed_by": changed_by, "verifiers": vec![json!({}); 30]});
