@@ -115,6 +115,8 @@ pub(crate) async fn brief_unplug(world: World) -> World {
     let (world, pod) = (&series.world, format!("web-{}", victim.name()));
     for command in [
         ["label", "pod", &pod, "alone=true"].as_slice(),
+        // A Service's last pod would wait for the second step, and never reach the edit.
+        &["annotate", "pod", &pod, "swimlet.dev/wait-for-node=false"],
         &[
             "expose",
             "pod",
