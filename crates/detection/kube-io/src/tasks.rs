@@ -182,12 +182,13 @@ impl KubeClient {
         self.add("node watch", task);
         let task = policy_watch::run(context.clone(), self.policies.clone());
         self.add("policies", task);
-        let (decisions, task) = writer::task(context, marking, &stats.writer, deadlines);
+        let (regime, task) = regime::task(context, status.api.subscribe());
+        self.add("regime", task);
+        let report = regime.report.clone();
+        let (decisions, task) = writer::task(context, marking, report, &stats.writer, deadlines);
         self.add("writer", task);
         let task = pods::run(context.clone(), marking.clone(), stats.pods.clone());
         self.add("pod controller", task);
-        let (regime, task) = regime::task(context, status.api.subscribe());
-        self.add("regime", task);
         let (lease_reads, task) = leases::task(context, regime.report.clone(), &stats.leases);
         self.add("lease reads", task);
         let (requests, router, task) = heartbeats::task(context);

@@ -236,7 +236,7 @@ impl EventContent {
         }
     }
 
-    /// A Node is no longer Ready. This is the node lifecycle controller's Event, which it records only for its own mark.
+    /// A Node is no longer Ready. This is the node lifecycle controller's Event.
     pub(crate) fn not_ready(node: &str) -> Self {
         Self {
             kind: "Normal",

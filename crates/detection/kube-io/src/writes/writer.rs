@@ -18,6 +18,7 @@ mod queue;
 use std::sync::Arc;
 
 use swimlet_judge::{Decision, Input, WriteOutcome};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
@@ -26,6 +27,7 @@ pub(crate) use self::queue::Queue;
 use crate::connection::fault::Fault;
 use crate::tasks::clock::sleep_until;
 use crate::tasks::context::Context;
+use crate::watches::regime::RegimeReport;
 use crate::writes::context::MarkContext;
 pub(crate) use swimlet_kube_logic::WriterStats;
 use swimlet_kube_logic::{Deadlines, Ended, LOOK_EVERY};
@@ -34,6 +36,7 @@ use swimlet_kube_logic::{Deadlines, Ended, LOOK_EVERY};
 struct Writer {
     context: Arc<Context>,
     marking: Arc<MarkContext>,
+    regime: watch::Receiver<Arc<RegimeReport>>,
     queue: Arc<Queue>,
     attempts: JoinSet<(Decision, Result<WriteOutcome, Fault>)>,
 }
@@ -43,6 +46,7 @@ struct Writer {
 pub(crate) fn task(
     context: &Arc<Context>,
     marking: &Arc<MarkContext>,
+    regime: watch::Receiver<Arc<RegimeReport>>,
     stats: &Arc<WriterStats>,
     deadlines: Deadlines,
 ) -> (Arc<Queue>, impl Future<Output = ()> + use<>) {
@@ -50,6 +54,7 @@ pub(crate) fn task(
     let writer = Writer {
         context: Arc::clone(context),
         marking: Arc::clone(marking),
+        regime,
         queue: Arc::clone(&queue),
         attempts: JoinSet::new(),
     };
@@ -93,9 +98,9 @@ impl Writer {
             (due, schedule.rests_until(), schedule.len())
         };
         for begun in due.begin {
-            let marking = Arc::clone(&self.marking);
+            let (marking, regime) = (Arc::clone(&self.marking), self.regime.borrow().regime);
             self.attempts.spawn(async move {
-                let result = attempt(&marking, &begun, clock).await;
+                let result = attempt(&marking, &begun, regime, clock).await;
                 (begun.decision, result)
             });
         }

@@ -271,6 +271,7 @@ const CASES: &[Case] = cases! {
     }
     marking {
         the_second_step_marks_the_pods_and_a_decision_the_node,
+        the_external_regime_leaves_the_event_node_not_ready_to_kubernetes,
         a_status_report_between_read_and_patch_is_not_overwritten,
         a_ready_condition_newer_than_the_evidence_prevents_the_mark,
         a_recreated_or_deleted_node_is_not_marked,

@@ -62,6 +62,27 @@ pub(crate) async fn the_second_step_marks_the_pods_and_a_decision_the_node(serve
     setup.kube.stopped().await.unwrap();
 }
 
+/// KEP-6371 promises one such Event for each transition, and its controller records that.
+pub(crate) async fn the_external_regime_leaves_the_event_node_not_ready_to_kubernetes(
+    server: Server,
+) {
+    let mut setup = Setup::of(server, Mode::Enforce, &["web"]).await;
+    setup.kube.handle.declare_external_source();
+    let regime = setup.kube.handle.regime();
+    until("the regime is external", async || {
+        regime.borrow().is_external()
+    })
+    .await;
+
+    setup.kube.write(&decision(&setup.seen)).await;
+    setup.event("a", "NodeUnreachableFromPeers").await;
+    // A pod's Event is sent after those of its Node.
+    setup.carry_out(PodOrder::MarkAll).await;
+    setup.event("web", "NodeNotReady").await;
+    assert_eq!(events(&setup.client).await.len(), 2);
+    setup.kube.stopped().await.unwrap();
+}
+
 /// Scenario 22.
 pub(crate) async fn a_status_report_between_read_and_patch_is_not_overwritten(server: Server) {
     let Setup {

@@ -7,7 +7,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Api;
 use serde_json::json;
-use swimlet_judge::{NodeRef, NodeSeen, ReadyStatus, WriteOutcome};
+use swimlet_judge::{NodeRef, NodeSeen, ReadyStatus, Regime, WriteOutcome};
 
 use crate::Mode;
 use crate::connection::fault::{self, Fault};
@@ -27,6 +27,7 @@ use swimlet_kube_logic::{Begun, Step, Stored, WriteEnd, WriteNow};
 pub(super) async fn attempt(
     context: &MarkContext,
     begun: &Begun,
+    regime: Option<Regime>,
     clock: Clock,
 ) -> Result<WriteOutcome, Fault> {
     let (node, deadlines) = (&begun.decision.node, begun.deadlines);
@@ -70,7 +71,7 @@ pub(super) async fn attempt(
                 step.answer(begun, read.as_ref().ok().and_then(stored))
             }
             Step::Done(end) => {
-                record_outcome(context, begun, &end);
+                record_outcome(context, begun, regime, &end);
                 return end.outcome().map_err(Fault::clone);
             }
         };
@@ -119,7 +120,7 @@ fn stored(view: &NodeView) -> Option<Stored<'_>> {
 }
 
 /// Logs a write, and records its Events.
-fn record_outcome(context: &MarkContext, begun: &Begun, end: &WriteEnd) {
+fn record_outcome(context: &MarkContext, begun: &Begun, regime: Option<Regime>, end: &WriteEnd) {
     let (node, episode) = (&begun.decision.node, begun.decision.decision_id);
     let name = node.name.as_str();
     match end {
@@ -149,7 +150,9 @@ fn record_outcome(context: &MarkContext, begun: &Begun, end: &WriteEnd) {
             let note = EventContent::marked(reason, message);
             context.events.node(node, note);
             let before = begun.decision.evidence.ready.as_ref();
-            if before.is_some_and(|ready| ready.status == ReadyStatus::True) {
+            let was_ready = before.is_some_and(|ready| ready.status == ReadyStatus::True);
+            // In the external regime, the node lifecycle controller records this Event for our marks too.
+            if was_ready && regime != Some(Regime::External) {
                 context.events.node(node, EventContent::not_ready(name));
             }
         }
