@@ -1,6 +1,6 @@
 //! The findings of exploration that the manual states as limits.
 
-use swimlet_scenario::{Fault, Span};
+use swimlet_scenario::{Fault, Port, Span};
 
 use crate::invariants::Name;
 use crate::scenario::{Feature, Outcome, ScenarioFile, Setting, run_file};
@@ -27,13 +27,12 @@ const LIMITS: &[Limit] = &[
         },
     },
     Limit {
-        text: "in an external mode that is not declared, a node without an agent is marked after 15 minutes \
+        text: "in an external mode that is not declared, a node whose agent is silent is marked after 15 minutes \
                (docs/operate/relaxed.md#leave-detection-to-swimlet)",
         violates: Name::NotLater,
         remove_cause: |file| {
-            let mut faults = file.scenario.faults.iter();
-            let stops = faults.any(|event| matches!(event.what, Fault::Stop { .. }));
-            if stops && file.scenario.topology.in_tree_grace == Span::ZERO {
+            let is_silent = has(file, |it| matches!(it, Fault::Stop { .. }) || cuts_mesh(it));
+            if is_silent && file.scenario.topology.in_tree_grace == Span::ZERO {
                 file.settings.push(Setting::new(Feature::DeclaredExternal));
             }
         },
@@ -43,13 +42,30 @@ const LIMITS: &[Limit] = &[
                (docs/scale.md#overload)",
         violates: Name::NotLater,
         remove_cause: |file| {
-            let mut faults = file.scenario.faults.iter();
-            if faults.any(|event| matches!(event.what, Fault::Sick { .. })) {
+            if has(file, |it| matches!(it, Fault::Sick { .. })) {
                 (file.settings).retain(|it| !matches!(it.what, Feature::AggregatorCpu { .. }));
             }
         },
     },
+    Limit {
+        text: "while watches lag, live nodes behind a partition look like a shared cause \
+               (docs/detection-times.md#what-is-left-to-kubernetes)",
+        violates: Name::NotLater,
+        remove_cause: |file| {
+            if has(file, cuts_mesh) {
+                (file.scenario.faults).retain(|it| !matches!(it.what, Fault::WatchLag { .. }));
+            }
+        },
+    },
 ];
+
+fn has(file: &ScenarioFile, is_wanted: fn(&Fault) -> bool) -> bool {
+    (file.scenario.faults.iter()).any(|event| is_wanted(&event.what))
+}
+
+fn cuts_mesh(fault: &Fault) -> bool {
+    matches!(fault, Fault::Cut { ports, .. } | Fault::Partition { ports, .. } if ports.contains(&Port::Mesh))
+}
 
 /// Returns the stated limit that explains `outcome`, the result of running `file` with `seed`.
 ///

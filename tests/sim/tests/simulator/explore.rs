@@ -85,7 +85,12 @@ fn a_violation_is_a_known_limit_only_if_it_needs_the_limits_cause() {
 /// If a seed no longer violates the invariant, remove its limit from the list and the manual.
 #[test]
 fn each_limit_on_late_marks_explains_only_its_own_schedule() {
-    for (seed, page) in [(311_061, "relaxed.md"), (311_187, "scale.md")] {
+    for (seed, page) in [
+        (311_061, "relaxed.md"),
+        (561_996_493, "relaxed.md"),
+        (311_187, "scale.md"),
+        (561_997_338, "detection-times.md"),
+    ] {
         let file = generate_file(seed);
         let (outcome, _) = run_file(&file, seed, |_| {}).unwrap();
         assert_eq!(outcome.first_violation(), Some(Name::NotLater));
